@@ -12,6 +12,7 @@ pub(super) fn log_and_export_memory_budget(plan: &MemoryPlan) {
     http::metrics::install_recorder();
     metrics::gauge!("skein_memory_budget_bytes").set(plan.budget().0 as f64);
     metrics::counter!("skein_memory_refused_total").increment(0);
+    metrics::counter!("skein_dedup_lookups_total").increment(0);
 }
 
 impl MemoryStatus {

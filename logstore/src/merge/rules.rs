@@ -22,7 +22,7 @@ pub struct DropRules {
     /// For each erased sender, the log index up to which the bodies of all their messages are dropped.
     pub erasures: BTreeMap<UserId, LogIndex>,
     /// Trimmed records above this log index keep their headers for now. They are still in the deduplication window, so
-    /// a restarted node must be able to read their message ids. If `None`, no trimmed record keeps its header.
+    /// a replica must be able to read their message ids. If `None`, no trimmed record keeps its header.
     pub heads_above: Option<LogIndex>,
     /// For each conversation, the lifetimes after which its messages expire.
     pub lifetimes: BTreeMap<ConversationId, Vec<Lifetime>>,

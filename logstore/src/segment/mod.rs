@@ -48,6 +48,8 @@ pub use cache::CacheStats as CacheFigures;
 pub use cache::{BlockCache, CacheStats};
 pub use delta::{DeltaRow, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 pub use directory::{DirectoryRow, HeadRow};
+#[doc(hidden)]
+pub use filter::IdFilter;
 pub use footer::Counts;
 pub use format::{Identity, Level, Section, SegmentId, Span, file_name, shard_dir};
 pub use heads_section::CarriedHeads;

@@ -10,7 +10,7 @@
 //! Invariants:
 //!
 //! - A node that starts on the directory sees the same state as if it had written the segment files itself. It still
-//!   detects duplicate messages. The message ids of the last few minutes are in the in-memory deduplication window,
+//!   detects duplicate messages. The message ids of the last few minutes are in the deduplication window,
 //!   which covers the full period that the state machine guarantees. Older ids are looked up in the segment files.
 //! - Record ids and account ids that are issued later never collide with those in the shards' initial content.
 //! - The node's identity is written last. Until then, the directory does not count as a node's data directory.
@@ -67,7 +67,7 @@ pub struct NewShards {
     pub shards: u16,
     /// The initial log time of the new shards. It must not be earlier than any timestamp in their content.
     pub time: TimeMs,
-    /// The start of the dedup window: the ids of records newer than this are kept in memory to recognize retries. This
+    /// The start of the dedup window: the ids of records newer than this are remembered to recognize retries. This
     /// value must not be later than the `time` field, and must be at least two minutes in the past when the node
     /// starts.
     pub window_from: TimeMs,

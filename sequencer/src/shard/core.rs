@@ -26,7 +26,7 @@ use crate::shard::read::tally::SenderCountCache;
 use crate::shard::repair::ReplicaRepairState;
 use crate::shard::sealing::{PendingSeal, SealingTracker};
 use crate::shard::search_files::SearchFiles;
-use crate::state::{ShardState, SharedWindow};
+use crate::state::{SealedIds, ShardState, SharedWindow};
 use crate::store::SealedRows;
 #[cfg(test)]
 use crate::store::StateSource;
@@ -196,7 +196,7 @@ impl ShardCore {
 
     /// See [`ShardState::share_window`].
     pub(crate) fn share_window(&self) -> SharedWindow {
-        self.state.write().0.share_window()
+        self.read().0.share_window()
     }
 
     /// Checks the state right after a seal, which may have been the shard's last.
@@ -266,13 +266,13 @@ impl ShardCore {
         &self.appended_signal
     }
 
-    /// Applies an entry whose state rows are all in memory. The caller must have exclusive use of the shard, since
+    /// Applies an entry whose rows and message ids are in memory. The caller must have exclusive use of the shard, since
     /// another task could evict those rows.
     pub(crate) fn apply(&self, index: LogIndex, payload: &Bytes) -> Result<Arc<TailBatch>> {
         self.apply_to_locked_state(self.state.write(), index, payload)
     }
 
-    /// Applies the entry if every row it touches is in memory. One lock is held across both the check and the apply.
+    /// Applies the entry if its rows and message ids are in memory. One lock is held across both the check and the apply.
     /// Otherwise a row could be evicted in between, and would appear not to exist.
     pub(crate) fn try_apply(&self, index: LogIndex, payload: &Bytes) -> Option<Result<Arc<TailBatch>>> {
         let held = self.state.write();
@@ -360,13 +360,14 @@ impl ShardCore {
     }
 
     /// Switches to a segment set that holds all log entries up to the `Seal` command numbered `generation`, and frees
-    /// the in-memory copy of that data.
-    pub(crate) fn switch_to_sealed_segments(&self, sealed: Arc<SegmentSet>, generation: u64) {
+    /// the in-memory copy of that data. `ids` are those of the generation.
+    pub(crate) fn switch_to_sealed_segments(&self, sealed: Arc<SegmentSet>, generation: u64, ids: SealedIds) {
         // Make the state rows readable from the new segments first. Only then is it safe to evict them from memory.
         self.rows.publish(sealed.clone());
         let gone = {
             let (state, records) = &mut *self.state.write();
             self.staging.sealed_changed();
+            state.condense_ids(generation, ids);
             state.release_published(generation);
             records.publish(sealed.clone(), generation)
         };

@@ -22,6 +22,8 @@ pub(super) struct Timestamp {
     /// The log time at which the entry will be applied. `None` around a step back, when the timestamp of a message id
     /// does not show that the id is inside the dedup window.
     pub(super) dedup_time: Option<TimeMs>,
+    /// No id with a later timestamp is known only to the segments.
+    pub(super) newest_sealed_id: TimeMs,
 }
 
 impl Timestamp {
@@ -31,7 +33,8 @@ impl Timestamp {
         let idle_ms = (state.level() >= Level::SEVENTH && clock.may_be_wrong()).then(|| core.idle_ms());
         let may_rewind = idle_ms.is_some_and(|idle_ms| history.needs_entry(state.time(), reading, idle_ms));
         let dedup_time = (!may_rewind && !history.is_near_rewind(log_time)).then_some(log_time);
-        Timestamp { time: if idle_ms.is_some() { reading } else { log_time }, idle_ms, dedup_time }
+        let time = if idle_ms.is_some() { reading } else { log_time };
+        Timestamp { time, idle_ms, dedup_time, newest_sealed_id: state.newest_sealed_id() }
     }
 }
 

@@ -6,7 +6,7 @@
 //! | `proposer` | Batches commands into entries on the leader |
 //! | `admission` | Refuses the messages that exceed the rate which the node allows |
 //! | `forward` | Sends proposals to the leader when that is another node |
-//! | `core`, `application`, `prefetch` | Applies committed entries, after loading their rows |
+//! | `core`, `application`, `prefetch`, `sealed_ids` | Applies committed entries, after loading their rows and message ids |
 //! | `read` | Reads rows and history |
 //! | `repair` | Tracks corrupt segments, and retries the reads that need them |
 //! | `sealing` | Turns the log into segments, and compacts them |
@@ -25,6 +25,7 @@ mod prefetch;
 pub(crate) mod proposer;
 mod read;
 pub(crate) mod repair;
+mod sealed_ids;
 pub(crate) mod sealing;
 pub(crate) mod search_files;
 

@@ -2,7 +2,8 @@
 //! memory.
 //!
 //! Invariants: rows are read on blocking threads. An entry is applied only when all its rows are in memory. A failed
-//! read is retried while its entry waits. As long as every row is in memory, the cost is one comparison per entry.
+//! read is retried while its entry waits. As long as every row is in memory and the dedup window has no sealed ids,
+//! the cost is two comparisons per entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,11 +15,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::raft::{application, state_machine};
-use crate::runtime;
 use crate::shard::core::ShardCore;
 use crate::state::ShardState;
 use crate::store::{LoadJob, Prefetch, StateSource};
 use crate::tail::TailBatch;
+use crate::{Error, runtime};
 
 /// Maximum bytes of state rows pinned in memory for unapplied entries. Two full entries of sent messages need far less.
 const PINNED_BYTES_MAX: usize = 64 << 20;
@@ -110,7 +111,7 @@ impl ShardCore {
         state_machine::apply_when_ready(&application, index, payload).await
     }
 
-    /// Waits until all the state rows that the log entry reads or writes are in memory.
+    /// Waits until all the state rows and message ids that the log entry uses are in memory.
     pub(super) async fn ready(self: &Arc<Self>, index: LogIndex, payload: &Bytes) {
         loop {
             let mut loaded = std::pin::pin!(self.prefetcher().loaded.notified());
@@ -119,22 +120,31 @@ impl ShardCore {
                 return;
             }
             self.spawn_loads();
-            loaded.await;
+            let lookups = self.read().0.id_lookups(payload);
+            if lookups.is_empty() {
+                loaded.await;
+            } else if let Err(error) = self.load_ids(lookups).await {
+                tracing::error!(shard = self.shard().0, %error, "cannot read message ids from segment files; will retry");
+                runtime::sleep(RETRY_AFTER).await;
+            }
         }
     }
 
     /// Whether all state rows needed to apply a log entry are in memory. Starts loading the missing ones.
-    pub(crate) fn is_ready(&self, index: LogIndex, payload: &Bytes) -> bool {
+    fn is_ready(&self, index: LogIndex, payload: &Bytes) -> bool {
         let looked = self.read();
         looked.0.has_rows_in_memory(payload) || self.prefetcher().stage.lock().prefetch.ready(index, payload, &looked.0)
     }
 
-    /// Loads all state rows that are waiting to be prefetched, on the calling thread. If this fails, the shard is
-    /// unusable.
-    pub(crate) fn load_rows_blocking(&self) -> std::io::Result<()> {
-        while let Some(job) = self.prefetcher().next_load() {
-            let loaded = job.run()?;
-            self.with_state(|state| self.prefetcher().stage.lock().prefetch.complete(loaded, state));
+    /// Like [`ShardCore::ready`], on the calling thread. If this fails, the shard is unusable.
+    pub(crate) fn ready_blocking(&self, index: LogIndex, payload: &Bytes) -> crate::Result<()> {
+        while !self.is_ready(index, payload) {
+            while let Some(job) = self.prefetcher().next_load() {
+                let loaded = job.run().map_err(|source| Error::SealedState { shard: self.shard(), source })?;
+                self.with_state(|state| self.prefetcher().stage.lock().prefetch.complete(loaded, state));
+            }
+            let lookups = self.read().0.id_lookups(payload);
+            self.load_ids_blocking(&lookups)?;
         }
         Ok(())
     }

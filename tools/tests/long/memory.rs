@@ -13,6 +13,8 @@ const MEMORY_BUDGET_BYTES: u64 = 128 << 20;
 const OVERLOAD_BUDGET_BYTES: u64 = 240 << 20;
 /// Each worker thread has a heap of its own, and these budgets are too small for many.
 const TWO_WORKERS: &str = "--set=process.workers=2";
+/// A sealed message takes too little memory for two cores to exhaust a budget, so sealing has to fall behind.
+const SLOW_SEALING: &str = "--set=sequencer.seal_bytes_per_second=1MiB";
 
 /// Writes a chat file of 64 MB in 40 conversations. Replaying it takes 230 MB on a node without a memory budget.
 fn write_chat(path: &Path) {
@@ -67,7 +69,7 @@ fn a_node_is_within_its_budget_after_a_burst_and_reports_its_use() {
 
 #[test]
 fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_none_that_it_acknowledged() {
-    // A slow machine needs longer to exhaust the budget. Message ids add up for two minutes.
+    // A slow machine needs longer to exhaust the budget. Unsealed messages add up meanwhile.
     let is_exhausted = [30, 120].into_iter().any(overload);
     assert!(is_exhausted, "no message was refused for lack of memory");
 }
@@ -75,7 +77,12 @@ fn an_overloaded_node_refuses_messages_before_it_exceeds_its_budget_and_loses_no
 /// Overloads a new node, and checks its peak memory. Returns whether it has refused messages for lack of memory.
 fn overload(seconds: u32) -> bool {
     let budget = format!("process.memory={OVERLOAD_BUDGET_BYTES}");
-    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&["--set", &budget, TWO_WORKERS]);
+    let mut env = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&[
+        "--set",
+        &budget,
+        TWO_WORKERS,
+        SLOW_SEALING,
+    ]);
     env.start();
     send_within_memory(&env, seconds, OVERLOAD_BUDGET_BYTES);
     let is_exhausted = !get_text(&env.http, "/metrics").contains("skein_memory_refused_total 0\n");

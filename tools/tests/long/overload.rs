@@ -5,6 +5,8 @@ use std::cell::Cell;
 use std::pin::pin;
 use std::time::{Duration, SystemTime};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use fanout::Code;
 use futures::future::join_all;
 use futures::stream::{self, StreamExt};
@@ -13,10 +15,16 @@ use logstore::id::ConversationId;
 use skein_test_support::wait_for;
 use tokio::time::{interval, sleep};
 
-use crate::dev_cluster::DevCluster;
+use crate::support::cluster::TestCluster;
 use crate::support::test_node::{TestNode, client_options};
 
-/// Five times the most that the budget sustains. It sustains less if the program itself fills most of it.
+/// About the smallest budget that is allowed, and the slowest sealing. A sealed message takes too little memory for two
+/// cores to exhaust a budget, so the unsealed ones have to.
+const SETTINGS: [&str; 3] =
+    ["--set=process.memory=100MiB", "--set=sequencer.seal_bytes_per_second=1MiB", "--set=process.workers=1"];
+/// The random bytes of a text. They do not compress, so a node seals at most 1,400 messages a second.
+const TEXT_RANDOM_BYTES: usize = 750;
+/// Over five times what a node can seal.
 const OFFERED_PER_SECOND: u32 = 5 * 2_400;
 const HEAVY_USERS: usize = 4;
 const MESSAGES_PER_FRAME: usize = 25;
@@ -25,18 +33,16 @@ const FRAMES_IN_FLIGHT_MAX: usize = 8;
 /// Each user sends to this many groups in turn, so that the load reaches several leaders.
 const GROUPS_PER_USER: usize = 4;
 const SECOND: Duration = Duration::from_secs(1);
-const ONE_NODE: &[&str] = &["-n", "1"];
-const CLUSTER: &[&str] = &["-n", "3", "--gateways", "1"];
 
 #[tokio::test]
 async fn an_overloaded_cluster_keeps_serving_heavy_senders_and_never_refuses_a_light_one() {
-    let cluster = start(CLUSTER);
-    let users = Users::connect(&cluster).await;
+    let (_cluster, servers) = start_cluster();
+    let users = Users::connect(&servers).await;
     let observe = async {
         // A slow machine needs long to fill the budget, so each wait is only for progress.
         while users.heavy.iter().any(|user| user.busy.get() == 0) {
             let before = users.heavy_stored();
-            assert!(before < 1_000_000, "the budget cannot hold so many ids");
+            assert!(before < 1_000_000, "the budget cannot hold so many messages");
             wait_for("more messages to be stored", async || users.heavy_stored() > before).await;
         }
         for _ in 0..3 {
@@ -52,18 +58,20 @@ async fn an_overloaded_cluster_keeps_serving_heavy_senders_and_never_refuses_a_l
 #[tokio::test]
 #[ignore = "takes five minutes; `.ci/nightly sustained` runs it"]
 async fn one_node_accepts_messages_in_every_second_of_five_minutes() {
-    overload_for_five_minutes(ONE_NODE).await;
+    let mut node = TestNode::unstarted(tempfile::tempdir().unwrap()).with_server_args(&SETTINGS);
+    node.start();
+    overload_for_five_minutes(std::slice::from_ref(&node.listen)).await;
 }
 
 #[tokio::test]
 #[ignore = "takes five minutes; `.ci/nightly sustained` runs it"]
 async fn a_cluster_accepts_messages_in_every_second_of_five_minutes() {
-    overload_for_five_minutes(CLUSTER).await;
+    let (_cluster, servers) = start_cluster();
+    overload_for_five_minutes(&servers).await;
 }
 
-async fn overload_for_five_minutes(layout: &[&str]) {
-    let cluster = start(layout);
-    let users = Users::connect(&cluster).await;
+async fn overload_for_five_minutes(servers: &[String]) {
+    let users = Users::connect(servers).await;
     let mut stored = Vec::new();
     let observe = async {
         for _ in 0..300 {
@@ -75,16 +83,24 @@ async fn overload_for_five_minutes(layout: &[&str]) {
     users.offer_during(observe).await;
     let shares: Vec<u64> = users.heavy.iter().map(|user| user.stored.get()).collect();
     let busy: u64 = users.heavy.iter().map(|user| user.busy.get()).sum();
-    println!("{layout:?}: {busy} refused; stored for each user {shares:?}, and in each second {stored:?}");
+    println!("{servers:?}: {busy} refused; stored for each user {shares:?}, and in each second {stored:?}");
     assert!(busy >= 4 * users.heavy_stored(), "the load was less than five times what was stored");
     assert!(!stored.contains(&0), "no message was stored for a second");
     assert!(shares.iter().all(|share| 2 * share * HEAVY_USERS as u64 > users.heavy_stored()), "unfair shares");
 }
 
-/// Starts nodes with about the smallest budget that is allowed.
-fn start(layout: &[&str]) -> DevCluster {
-    let args = [layout, &["--shards", "3", "--memory", "100MiB"]].concat();
-    DevCluster::start(TestNode::unstarted(tempfile::tempdir().unwrap()), &args)
+/// Starts three nodes and a gateway. Returns their addresses too.
+fn start_cluster() -> (TestCluster, Vec<String>) {
+    let settings = SETTINGS.map(str::to_owned).into();
+    let mut cluster = TestCluster::builder().shards(3).tls().cores(|_| true).server_args(settings).start();
+    cluster.start_gateway_with(&[1, 2, 3], &["--dev"]);
+    let nodes = [3, 2, 1].map(|node| cluster.clients(node).to_owned());
+    let servers = [cluster.env.listen.clone()].into_iter().chain(nodes).collect();
+    (cluster, servers)
+}
+
+fn random_text() -> String {
+    STANDARD.encode(rand::random::<[u8; TEXT_RANDOM_BYTES]>())
 }
 
 struct Users {
@@ -94,10 +110,9 @@ struct Users {
 
 impl Users {
     /// Spreads the users over all nodes and gateways.
-    async fn connect(cluster: &DevCluster) -> Users {
-        let servers = cluster.rows.iter().rev().map(|row| row["clients"].as_str().unwrap()).cycle();
+    async fn connect(servers: &[String]) -> Users {
         let mut heavy = Vec::new();
-        for (number, server) in servers.take(HEAVY_USERS + 1).enumerate() {
+        for (number, server) in servers.iter().cycle().take(HEAVY_USERS + 1).enumerate() {
             heavy.push(User::connect(server, &format!("user{number}")).await);
         }
         Users { light: heavy.pop().unwrap(), heavy }
@@ -150,7 +165,7 @@ impl User {
         let mut ticks = interval(period);
         let due = stream::poll_fn(|context| ticks.poll_tick(context).map(Some));
         let sent = due.zip(stream::iter(self.groups.iter().cycle().zip(1..))).then(|(_, (group, epoch))| async move {
-            let frame: Vec<_> = (0..messages).map(|_| Outgoing::text(*group, "hello", self.clock)).collect();
+            let frame: Vec<_> = (0..messages).map(|_| Outgoing::text(*group, random_text(), self.clock)).collect();
             self.connection.begin_send(epoch, &frame, false).await.unwrap()
         });
         let mut replies = pin!(sent.map(|reply| reply.wait()).buffered(in_flight_max));

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// The approximate period over which the growth of memory use is averaged.
 const AVERAGING_PERIOD: Duration = Duration::from_secs(1);
-/// For how many averaging periods the memory of the deduplication window is expected to keep growing. The window keeps
-/// each message id for two minutes, so it frees nothing during that time.
+/// For how many averaging periods the memory of the deduplication window is expected to keep growing. A busy shard is
+/// sealed about that often, and the window frees little in between.
 const DEDUP_GROWTH_PERIODS: u64 = 30;
 /// For how many averaging periods the resident size is expected to keep growing. The allocator returns freed memory
 /// with a delay of a second or more.

@@ -154,8 +154,7 @@ impl MemoryBudget {
             journal_cache: cache,
             block_cache: cache,
             seals_early: true,
-            // The dedup window holds two minutes of message ids, plus the ids since the last `Seal` command. Proposing
-            // a `Seal` every minute therefore limits the window to three minutes of ids.
+            // The dedup window holds the ids since the last `Seal` command in full, and two minutes more as filters.
             turnover: Duration::from_secs(60),
         }
     }

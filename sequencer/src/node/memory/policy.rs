@@ -27,11 +27,14 @@ const CACHE_BYTES_MIN: u64 = 4 << 20;
 /// Minimum number of records that a shard must have waiting before it writes a segment file earlier than `seal_age`
 /// requires. The minimum does not apply when memory is short.
 const EARLY_SEAL_RECORDS_MIN: u64 = 1024;
+/// A shard with this many records waiting is sealed after half of `MemoryBudget::turnover`. Their ids are most of the
+/// dedup window's memory, which that keeps below 3 MiB for each 1,000 messages a second.
+const BUSY_SHARD_RECORDS_MIN: u64 = 4096;
 /// While memory is short, entries are written to segment files sooner: the usual age limit, `MemoryBudget::turnover`,
 /// is divided by this number.
 const LOW_MEMORY_SEAL_AGE_DIVISOR: u32 = 6;
-/// The lowest admitted rate, as a fraction of the one that the budget sustains. Its ids fit into half of the room
-/// between the limit on unevictable memory and the whole shared budget.
+/// The lowest admitted rate within the limit on unevictable memory, as a fraction of the one that the budget sustains.
+/// Beyond the limit, it falls to this fraction of that, so that it meets the rate of even very slow sealing.
 const RATE_FRACTION_MIN: f64 = 1.0 / 16.0;
 /// The part of the shared budget that the caches may have at the highest sustainable rate.
 const CACHE_SHARE_AT_FULL_LOAD: f64 = 1.0 / 16.0;
@@ -131,8 +134,13 @@ impl MemoryPolicy {
         if usage.unevictable_bytes() > self.budget.shared_bytes {
             return 0.0;
         }
-        let lowest = steady_rate(self.unevictable_bytes_max(None)) * RATE_FRACTION_MIN;
-        let rate = expiries.sustainable_rate(usage, self.unevictable_bytes_max(resident));
+        let (limit, highest_limit) = (self.unevictable_bytes_max(resident), self.unevictable_bytes_max(None));
+        // A limit that has fallen does not count the sealed ids, which a lower rate would not free any sooner.
+        let excess = (usage.unevictable_bytes().saturating_sub(highest_limit))
+            .max(expiries.transient_bytes(usage).saturating_sub(limit));
+        let room_left = 1.0 - excess as f64 / (self.budget.shared_bytes - highest_limit) as f64;
+        let lowest = steady_rate(highest_limit) * RATE_FRACTION_MIN * room_left.max(RATE_FRACTION_MIN);
+        let rate = expiries.sustainable_rate(usage, limit);
         self.rates.leader_share(rate.max(lowest), shards)
     }
 
@@ -242,6 +250,7 @@ impl MemoryPolicy {
     fn is_old_enough_to_seal(&self, shard: &ShardLoad, is_short: bool) -> bool {
         let (age_max, records_min) = match is_short {
             true => (self.budget.turnover / LOW_MEMORY_SEAL_AGE_DIVISOR, 1),
+            false if shard.unsealed_records >= BUSY_SHARD_RECORDS_MIN => (self.budget.turnover / 2, 1),
             false if shard.had_recent_burst => (self.budget.turnover, 1),
             false => (self.budget.turnover, EARLY_SEAL_RECORDS_MIN),
         };
@@ -343,6 +352,17 @@ mod tests {
         let too_young = ShardLoad { age: Duration::from_secs(30), ..after_burst };
         let empty = ShardLoad { unsealed_records: 0, ..after_burst };
         assert_eq!(policy().decide(&dedup_usage(0), None, &[quiet, after_burst, too_young, empty]).seals, [1]);
+    }
+
+    #[test]
+    fn a_shard_with_many_records_is_sealed_after_half_a_minute() {
+        let load = |unsealed_records, seconds| ShardLoad {
+            unsealed_records,
+            age: Duration::from_secs(seconds),
+            ..leader_load(MIB)
+        };
+        let shards = [load(4095, 30), load(4096, 29), load(4096, 30), ShardLoad { leads: false, ..load(4096, 59) }];
+        assert_eq!(policy().decide(&dedup_usage(0), None, &shards).seals, [2]);
     }
 
     #[test]

@@ -11,8 +11,8 @@ use super::{MemoryBudget, MemoryUsage};
 use crate::shard::admission::fair::FairAdmission;
 use crate::state::StateMemory;
 
-/// The shards' part of 15 MiB of `process.memory`, which is to sustain [`RATE`].
-const SHARED_BYTES: u64 = (15 << 20) / 4 * 3;
+/// The shards' part of 1.6 MiB of `process.memory`, which is to sustain [`RATE`].
+const SHARED_BYTES: u64 = (1_640 << 10) / 4 * 3;
 const LIMIT_BYTES: u64 = SHARED_BYTES / 8 * 7;
 const RATE: u64 = 1000;
 const TICK_MS: u64 = 250;
@@ -27,6 +27,8 @@ struct Node {
     load: ShardLoad,
     /// The time of expiry and the bytes of each sealed generation.
     window: VecDeque<(u64, u64)>,
+    /// The records of ended generations that are not in a segment yet.
+    unpublished: u64,
 }
 
 #[derive(Debug, Default)]
@@ -42,6 +44,8 @@ struct Run {
 struct Disturbance {
     resident: Option<u64>,
     queues: u64,
+    /// The most records that a shard writes to segments in a tick.
+    sealed_per_tick: Option<u64>,
 }
 
 impl Node {
@@ -49,7 +53,14 @@ impl Node {
         let budget =
             MemoryBudget { resident_bytes_max: 75, resident_bytes_critical: 90, ..MemoryBudget::new(SHARED_BYTES) };
         let load = ShardLoad { can_seal: true, ..ShardLoad::default() };
-        Node { policy: MemoryPolicy::new(budget), admission: None, has_refused: false, load, window: VecDeque::new() }
+        Node {
+            policy: MemoryPolicy::new(budget),
+            admission: None,
+            has_refused: false,
+            load,
+            window: VecDeque::new(),
+            unpublished: 0,
+        }
     }
 
     fn send(&mut self, user: UserId, ms: u64) -> bool {
@@ -63,30 +74,33 @@ impl Node {
         true
     }
 
-    fn seal(&mut self, ms: u64) {
-        self.window.push_back((ms + 120_000, self.load.unsealed_records * StateMemory::DEDUP_ID_BYTES));
+    fn seal(&mut self) {
+        self.unpublished += self.load.unsealed_records;
         self.load = ShardLoad { can_seal: true, ..ShardLoad::default() };
     }
 }
 
 /// Does the work of every node's governor. Returns the unevictable bytes.
-fn govern(nodes: &mut [Node], ms: u64, Disturbance { resident, queues }: Disturbance) -> u64 {
+fn govern(nodes: &mut [Node], ms: u64, Disturbance { resident, queues, sealed_per_tick }: Disturbance) -> u64 {
     let (now, tick) = (Duration::from_millis(ms), Duration::from_millis(TICK_MS));
     let (mut usage, mut expiries) = (MemoryUsage { queues, ..MemoryUsage::default() }, Expiries::new());
     let mut loads: Vec<ShardLoad> = nodes.iter().map(|node| node.load).collect();
-    for Node { load, window, .. } in nodes.iter_mut() {
+    for Node { load, window, unpublished, .. } in nodes.iter_mut() {
+        let published = sealed_per_tick.unwrap_or(u64::MAX).min(*unpublished);
+        *unpublished -= published;
+        window.extend((published > 0).then_some((ms + 120_000, published * StateMemory::SEALED_ID_BYTES)));
         window.retain(|(expiry, _)| *expiry >= ms);
         window.iter().for_each(|(expiry, bytes)| expiries.add((expiry - ms) as i64, *bytes));
         usage.dedup += window.iter().map(|(_, bytes)| bytes).sum::<u64>();
-        usage.dedup += load.unsealed_records * StateMemory::DEDUP_ID_BYTES;
-        usage.unsealed += load.unsealed_bytes;
+        usage.dedup += (load.unsealed_records + *unpublished) * StateMemory::DEDUP_ID_BYTES;
+        usage.unsealed += load.unsealed_bytes + *unpublished * 64;
         (load.age, load.new_ids) = (load.age + tick, 0);
     }
     for (at, node) in nodes.iter_mut().enumerate() {
         loads.iter_mut().enumerate().for_each(|(shard, load)| load.leads = shard == at);
         node.policy.observe_traffic(&loads, std::mem::take(&mut node.has_refused), tick);
         if node.policy.decide(&usage, resident, &loads).seals.contains(&at) {
-            node.seal(ms);
+            node.seal();
         }
         match node.policy.is_throttling().then(|| node.policy.admission_rate(&usage, resident, &loads, &expiries)) {
             Some(rate) => node.admission.get_or_insert_with(|| FairAdmission::new(rate, now)).set_rate(rate, now),
@@ -141,17 +155,20 @@ fn the_sustainable_rate_is_never_refused() {
 
 #[test]
 fn a_burst_that_fits_is_not_slowed_even_after_an_overload() {
-    let rate = |second| if matches!(second, 0..30 | 200..203) { 20 * RATE } else { 0 };
+    let rate = |second| if matches!(second, 0..60 | 230..233) { 5 * RATE } else { 0 };
     let run = run((1, 1), rate, |_| Disturbance::default());
-    assert_eq!([&run.admitted[..3], &run.admitted[200..203]], [[20 * RATE; 3]; 2]);
+    assert_eq!([&run.admitted[..3], &run.admitted[230..233]], [[5 * RATE; 3]; 2]);
     assert!(run.refused > 0);
 }
 
 #[test]
-fn a_high_resident_size_or_long_queues_slow_a_node_without_stopping_it() {
-    for disturbance in
-        [Disturbance { resident: Some(95), queues: 0 }, Disturbance { resident: None, queues: SHARED_BYTES / 4 }]
-    {
+fn a_high_resident_size_long_queues_or_slow_sealing_slow_a_node_without_stopping_it() {
+    let none = Disturbance::default();
+    for disturbance in [
+        Disturbance { resident: Some(95), ..none },
+        Disturbance { queues: SHARED_BYTES / 4, ..none },
+        Disturbance { sealed_per_tick: Some(RATE / 200), ..none },
+    ] {
         let run = run((1, 1), |_| 5 * RATE, |second| if second < 40 { Disturbance::default() } else { disturbance });
         assert!(run.admitted.iter().all(|count| *count > 0) && run.peak_bytes <= SHARED_BYTES, "{run:?}");
         assert!(run.admitted[180..].iter().sum::<u64>() < 120 * RATE * 9 / 10, "{run:?}");

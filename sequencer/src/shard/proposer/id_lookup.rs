@@ -1,4 +1,4 @@
-//! Looks up message ids that have left the dedup window: first among those still in memory, then in segments.
+//! Looks up message ids that are sealed or have left the dedup window: first among those still in memory, then in segments.
 //!
 //! Invariants: each lookup reads from one snapshot of the shard, which includes the ids in memory, the segment files
 //! and the last `Seal` command (which moves entries to a segment file). The result thus describes one moment, and the
@@ -15,7 +15,7 @@ use logstore::segment::SealedRecord;
 use crate::shard::core::ShardCore;
 use crate::shard::proposer::lookup_limit::{SenderLookupRateLimiter, message_id_timestamp};
 use crate::shard::proposer::{Proposer, ProposerEvent};
-use crate::{Error, ProposalError, ShardScale, Stored, runtime};
+use crate::{Error, MessageName, ProposalError, ShardScale, Stored, runtime};
 
 /// A message's idempotency key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -43,7 +43,7 @@ pub(super) enum PendingLookupReason {
     Refused(ProposalError),
 }
 
-/// A proposer's duplicate checks for message ids that are too old to be in the in-memory deduplication window.
+/// A proposer's duplicate checks for message ids that are too old to be in memory.
 pub(super) struct IdLookups {
     limit: SenderLookupRateLimiter,
     /// Lookups of message ids in segment files. The value is `None` while the lookup runs, and then its result until
@@ -76,7 +76,8 @@ impl IdLookups {
         }
         let (checked_upto, has_segments) = {
             let (state, records) = &*core.read();
-            if !state.needs_look_up(id.id) {
+            let message = MessageName { conversation: id.conversation, sender: id.sender, id: id.id };
+            if !state.needs_look_up(id.id) && !state.may_have_sealed(message) {
                 return Ok(IdLookupResult::default());
             }
             if !self.limit.allows(id.sender, now) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use logstore::id::{BodyHash, ConnectionId, Term, TimeMs, UserId};
+use logstore::id::{BodyHash, ConnectionId, Term, UserId};
 use logstore::{Journal, Refused};
 
 use crate::raft::clock::ClusterClock;
@@ -18,7 +18,7 @@ use crate::shard::log_time::Timestamp;
 use crate::shard::proposer::hold::passes_hold;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, IdempotencyKey, PendingLookupReason};
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
-use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
+use crate::shard::proposer::lookup_limit::{may_be_refused_temporarily, message_id_timestamp};
 use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
 use crate::shard::proposer::pacer::{EntryPacer, LARGE_ENTRY_BYTES, Turn};
 use crate::shard::proposer::pending::PendingProposal;
@@ -27,8 +27,8 @@ use crate::shard::proposer::reply::{CommandResult, ReplyTicket};
 use crate::shard::proposer::{Proposer, ProposerEvent, receipts};
 use crate::state::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
 use crate::{
-    BatchBuilder, Clock, Command, GroupChange, Level, Outcome, PipelineSlot, ProposalError, Refusal, Send, Stored,
-    encoded_len, runtime,
+    BatchBuilder, Clock, Command, GroupChange, Level, MessageName, Outcome, PipelineSlot, ProposalError, Refusal, Send,
+    Stored, encoded_len, runtime,
 };
 
 /// Interval for checking that this node is still the leader, while waiting for an entry to be appended.
@@ -305,7 +305,7 @@ impl ProposerTask {
                 entry.tickets.extend(ticket);
                 return Some(rest);
             }
-            match self.evaluate(command, slot, entry.time.dedup_time) {
+            match self.evaluate(command, slot, &entry.time) {
                 CommandAdmission::Take => {
                     entry.push(command);
                     work.mark_command_added_to_entry();
@@ -346,7 +346,7 @@ impl ProposerTask {
         }
     }
 
-    fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, now: Option<TimeMs>) -> CommandAdmission {
+    fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, time: &Timestamp) -> CommandAdmission {
         if let Some(refusal) = self.refusal.filter(|refusal| self.applies_to(*refusal, command)) {
             return CommandAdmission::Answer(Err(refusal));
         }
@@ -362,8 +362,8 @@ impl ProposerTask {
         if !self.held.is_empty() && slot.is_some_and(|slot| self.held.contains_key(&slot.connection)) {
             return CommandAdmission::Hold;
         }
-        if now.is_none_or(|now| may_be_refused_temporarily(send.client_msg_id, now)) {
-            return self.admit_send_outside_dedup_window(send, slot);
+        if self.needs_look_up(send, time) {
+            return self.admit_send_after_lookup(send, slot);
         }
         match slot.map_or(SendOrderVerdict::Take, |slot| self.pipelines.accept_if_in_order(slot, send.conversation)) {
             SendOrderVerdict::Take => CommandAdmission::Take,
@@ -372,9 +372,18 @@ impl ProposerTask {
         }
     }
 
-    /// Decides whether to propose a message whose id is so old that it has left the dedup window, or is about to. Such
-    /// an id is first looked up to detect a retry, and the connection's later messages wait for the result.
-    fn admit_send_outside_dedup_window(&mut self, send: &mut Send, slot: Option<PipelineSlot>) -> CommandAdmission {
+    /// Whether a message's id has left the dedup window, is about to, or is probably in a segment. Applying the entry
+    /// would find the last kind too, but all replicas would wait for that read, and no limit on the sender would apply.
+    fn needs_look_up(&self, send: &Send, time: &Timestamp) -> bool {
+        let (conversation, sender, id) = (send.conversation, send.sender, send.client_msg_id);
+        time.dedup_time.is_none_or(|now| may_be_refused_temporarily(id, now))
+            || (message_id_timestamp(id) <= time.newest_sealed_id
+                && self.core.read().0.may_have_sealed(MessageName { conversation, sender, id }))
+    }
+
+    /// Decides whether to propose a message whose id is first looked up to detect a retry. The connection's later
+    /// messages wait for the result.
+    fn admit_send_after_lookup(&mut self, send: &mut Send, slot: Option<PipelineSlot>) -> CommandAdmission {
         match slot.map_or(SendOrderVerdict::Take, |slot| self.pipelines.evaluate(slot, send.conversation)) {
             SendOrderVerdict::Take => {}
             SendOrderVerdict::Hold => return CommandAdmission::Hold,

@@ -174,7 +174,7 @@ fn from_sealed(record: SealedRecord) -> Record {
 }
 
 /// Builds the record header of a record from a segment file.
-pub(in crate::shard) fn sealed_record_header(record: &SealedRecord) -> RecordHead {
+fn sealed_record_header(record: &SealedRecord) -> RecordHead {
     RecordHead {
         conversation: record.conversation,
         seq: record.seq,

@@ -7,7 +7,7 @@
 
 use bytes::Bytes;
 use logstore::id::{LogIndex, SeqId, ShardId};
-use logstore::segment::{Item, SealedRecord};
+use logstore::segment::SealedRecord;
 use logstore::{EntryKind, Journal, Unsealed};
 
 use crate::shard::read::history;
@@ -68,10 +68,10 @@ impl GenerationEntries {
 
 /// Iterates over the records that are to be written to a segment, in the form and order in which the segment stores
 /// them.
-pub(super) fn segment_items<'a>(
+pub(super) fn segment_records<'a>(
     slots: &'a Unsealed,
     entries: &'a GenerationEntries,
-) -> impl Iterator<Item = Result<Item>> + 'a {
+) -> impl Iterator<Item = Result<SealedRecord>> + 'a {
     let mut rows: Vec<_> = slots.rows().collect();
     rows.sort_unstable_by_key(|(conversation, ..)| (conversation.bucket(), *conversation));
     rows.into_iter().flat_map(move |(conversation, first, of_it)| {
@@ -80,7 +80,7 @@ pub(super) fn segment_items<'a>(
             let payload = entries.payload(slot.index)?;
             let record = history::rebuild_record(conversation, SeqId(seq), slot, made, payload);
             let record = record.map_err(|malformed| malformed.at(entries.shard, slot.index))?;
-            Ok(Item::Record(SealedRecord::new(&record.head, record.body)))
+            Ok(SealedRecord::new(&record.head, record.body))
         })
     })
 }

@@ -141,10 +141,7 @@ impl ReplayedShard {
     }
 
     fn apply_commands(&mut self, index: LogIndex, payload: &Bytes) -> Result<()> {
-        let shard = self.core.shard();
-        while !self.core.is_ready(index, payload) {
-            self.core.load_rows_blocking().map_err(|source| Error::SealedState { shard, source })?;
-        }
+        self.core.ready_blocking(index, payload)?;
         match self.core.apply(index, payload)?.applied.sealed {
             Some(generation) => self.write_segment(generation),
             None => Ok(()),

@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use logstore::id::{LogIndex, ShardId};
 use logstore::io::Disk;
-use logstore::segment::{BlockCache, Item, Segment};
+use logstore::segment::BlockCache;
 use logstore::{Journal, Manifest, SegmentSet, ShardLog};
 
 use super::state_store;
 use crate::raft::checkpoint::Checkpoint;
-use crate::shard::read::history;
+use crate::shard::sealed_ids;
 use crate::state::{Key, Rebuild, ShardState, SharedWindow};
 use crate::store::SealedRows;
 use crate::{Error, Result};
@@ -184,27 +184,10 @@ fn add_rows_with_prefix(rebuild: &mut Rebuild, rows: &SealedRows, prefix: &[u8])
     }
 }
 
-/// Reloads the message ids of the deduplication window from segment files. It handles one range of log entries between
-/// two `Seal` commands at a time.
+/// Rebuilds the filters of the deduplication window from segment files.
 pub(super) fn restore_dedup_window(state: &mut ShardState, sealed: &SegmentSet) -> Result<()> {
     for part in state.window_parts() {
-        let holds = |segment: &&Arc<Segment>| segment.span().upto > part.after && segment.span().after < part.upto;
-        for segment in sealed.segments().iter().filter(holds) {
-            restore_dedup_ids(state, segment, part.after, part.upto)?;
-        }
-    }
-    Ok(())
-}
-
-/// Reloads the message ids of the log entries in `(after, upto]` from `segment` into the deduplication window.
-fn restore_dedup_ids(state: &mut ShardState, segment: &Arc<Segment>, after: LogIndex, upto: LogIndex) -> Result<()> {
-    for item in segment.items() {
-        match item? {
-            Item::Record(record) if record.index > after && record.index <= upto => {
-                state.restore_window([&history::sealed_record_header(&record)])?;
-            }
-            Item::Record(_) | Item::Trimmed(_) => {}
-        }
+        state.condense_ids(part.generation, sealed_ids::read_generation(sealed, part)?);
     }
     Ok(())
 }

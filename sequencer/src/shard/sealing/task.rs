@@ -12,9 +12,9 @@ use bytes::Bytes;
 use logstore::Journal;
 use logstore::id::{LogId, SegmentOrdinal};
 use logstore::io::Disk;
-use logstore::segment::{self, BuildOptions, DeltaRow, Level, NewSegment, SegmentInfo, Span};
+use logstore::segment::{self, BuildOptions, DeltaRow, Item, Level, NewSegment, SegmentInfo, Span};
 
-use super::build::{GenerationEntries, segment_items};
+use super::build::{GenerationEntries, segment_records};
 use super::failure::{Severity, severity};
 use super::permit::BuildPermits;
 use super::rate_limit::RateLimiter;
@@ -24,6 +24,7 @@ use crate::raft::types::log_id_from_raft;
 use crate::runtime::{self, CpuTimeCounter};
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
+use crate::state::{SealedIds, SealedIdsBuilder};
 use crate::{Error, Result};
 
 /// Polling interval while waiting for the journal to sync the entries to be sealed. They are usually synced long
@@ -134,14 +135,14 @@ pub(super) fn seal_entries(
     frozen: &PendingSeal,
     bytes_per_second: u64,
 ) -> Result<()> {
-    let info = write_segment(core, disk, entries, frozen, bytes_per_second)?;
+    let (info, ids) = write_segment(core, disk, entries, frozen, bytes_per_second)?;
     let raw_bytes = info.counts.records * SEND_HEADER_LEN as u64 + info.counts.body_bytes;
     let (seal, state) = (log_id_from_raft(&frozen.checkpoint.sealed), Bytes::from(frozen.checkpoint.encode()));
     let _one_at_a_time = core.sealing().publishing.lock();
     // Reread the segment set, because a merge may have replaced some segments during the build.
     let before = core.read().1.sealed().clone();
     let manifest = before.manifest().sealed(info, logstore::Checkpoint { seal, state })?;
-    core.switch_to_sealed_segments(Arc::new(before.publish(manifest)?), frozen.generation);
+    core.switch_to_sealed_segments(Arc::new(before.publish(manifest)?), frozen.generation, ids);
     // This counter measures the records by the size of the send commands that carried them. Write amplification is
     // calculated relative to it.
     metrics::counter!("skein_sealed_raw_bytes_total").increment(raw_bytes);
@@ -154,7 +155,7 @@ fn write_segment(
     entries: &GenerationEntries,
     frozen: &PendingSeal,
     bytes_per_second: u64,
-) -> Result<SegmentInfo> {
+) -> Result<(SegmentInfo, SealedIds)> {
     let (slots, rows, sealed) = {
         let (state, records) = &*core.read();
         let slots = records
@@ -179,13 +180,16 @@ fn write_segment(
         pace: &mut |bytes| pacer.spend(bytes),
     };
     let mut builder = segment::SegmentBuilder::create(new)?.allowing_time_to_fall();
-    for item in segment_items(&slots, entries) {
-        builder.push(item?)?;
+    let mut ids = SealedIdsBuilder::default();
+    for record in segment_records(&slots, entries) {
+        let record = record?;
+        ids.add(&record);
+        builder.push(Item::Record(record))?;
     }
     for (key, value) in rows.delta() {
         builder.push_delta(&DeltaRow { key, value })?;
     }
-    Ok(builder.finish()?)
+    Ok((builder.finish()?, ids.finish()))
 }
 
 async fn finish_seal(shard: &Shard, sealing: &SealingTracker, generation: u64) {

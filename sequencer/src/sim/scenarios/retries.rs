@@ -25,7 +25,7 @@ const USER: UserId = UserId(1);
 #[test]
 fn retries_of_any_age_are_recognized_whatever_the_clocks_of_the_devices() {
     for ages in for_seeds("retries_of_any_age_are_recognized", run_scenario) {
-        assert!(ages.in_memory > 0 && ages.outside > 0, "some ages were not tried: {ages:?}");
+        assert!(ages.in_memory > 0 && ages.sealed > 0 && ages.outside > 0, "some ages were not tried: {ages:?}");
     }
 }
 

@@ -34,7 +34,7 @@ impl ShardState {
             return Err(Refusal::LimitReached);
         }
         let key = MessageKey { conversation, sender: SYSTEM_USER, id: request };
-        if self.dedup.find(self.dedup.hash(&key), &key).is_some() {
+        if self.dedup.find(&key).is_some() {
             return Ok(Outcome::Done);
         }
         self.create_audit_log_if_missing(out);

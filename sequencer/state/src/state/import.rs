@@ -333,7 +333,7 @@ impl ShardState {
         if !key.is_possible(self.own.level) {
             return Err(Refusal::NotMember);
         }
-        if self.dedup.find(self.dedup.hash(&key), &key).is_some() {
+        if self.dedup.find(&key).is_some() {
             return Err(Refusal::IdempotencyConflict);
         }
         self.put_record(&key, record, offset, out);

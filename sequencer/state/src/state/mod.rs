@@ -93,7 +93,7 @@ pub use account::redaction::{greeting_author, redacted_rows, text_hash};
 pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
 #[doc(hidden)]
-pub use engine::dedup::inherited::SharedWindow;
+pub use engine::dedup::sealed::{IdLookup, SealedIds, SealedIdsBuilder, SharedWindow};
 pub use engine::effect::OutboxRow;
 #[doc(hidden)]
 pub use engine::effect_wait::EffectWait;
@@ -402,15 +402,15 @@ impl ShardState {
         self.unsealed_bytes
     }
 
-    /// Whether a message id is too old for the deduplication window (the recent ids kept in memory) to tell if it was
+    /// Whether a message id is too old for the deduplication window (the recently accepted ids) to tell if it was
     /// already accepted. If so, the caller must look the id up with [`ShardState::look_up_old`], and include
     /// [`ShardState::checked_upto`] in its proposal. Both calls must use the same view of the state.
     pub fn needs_look_up(&self, id: ClientMsgId) -> bool {
         !self.dedup.is_inside_window(id) || self.own.clock.may_have_accepted(TimeMs((id.0 >> 80) as u64), self.own.time)
     }
 
-    /// Returns the stored result of the send with this message id, if the id is still in memory. This includes ids that
-    /// have already left the deduplication window.
+    /// Returns the stored result of the send with this message id, if the id is still in memory. Every other id is in
+    /// a segment, whether or not it has left the deduplication window.
     pub fn look_up_old(
         &self,
         conversation: ConversationId,
@@ -420,7 +420,7 @@ impl ShardState {
         self.dedup.find_in_memory(&MessageKey { conversation, sender, id })
     }
 
-    /// The number of the last `Seal` command whose segment [`ShardState::look_up_old`] searches for message ids. The
+    /// The number of the last `Seal` command that [`ShardState::look_up_old`] and a search of the segments cover. The
     /// caller puts this value in a command's `checked_upto` field.
     pub fn checked_upto(&self) -> u64 {
         self.dedup.generation() - 1

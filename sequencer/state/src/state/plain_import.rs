@@ -151,7 +151,7 @@ impl ShardState {
         if !is_valid_user_id(key.sender) || !key.is_possible(self.own.level) {
             return Err(Refusal::NotMember);
         }
-        if self.dedup.find(self.dedup.hash(key), key).is_some() {
+        if self.dedup.find(key).is_some() {
             return Err(Refusal::IdempotencyConflict);
         }
         match &record.content {

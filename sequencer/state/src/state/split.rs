@@ -21,9 +21,9 @@ impl ShardState {
         self.own.shard_table()
     }
 
-    /// Shares the dedup window of a retired shard with a child.
+    /// Shares the dedup window of a retired shard with a child. All its generations must be condensed.
     #[doc(hidden)]
-    pub fn share_window(&mut self) -> SharedWindow {
+    pub fn share_window(&self) -> SharedWindow {
         assert!(self.own.is_retired(), "only the window of a retired shard is final");
         self.dedup.share()
     }

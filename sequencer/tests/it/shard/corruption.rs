@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use logstore::JournalOptions;
 use logstore::id::{ConversationId, SeqId};
 use logstore::io::faulty::{FaultyDisk, Operation};
-use sequencer::{Error, Record, SequencerOptions};
+use sequencer::{Command, Error, ProposalError, Record, SequencerOptions, Stored};
 
 use crate::world::{World, options, text};
 
@@ -117,5 +117,23 @@ async fn a_corrupt_journal_record_is_reported_with_its_entry_and_its_neighbours_
     assert!(said.contains(path) && said.contains("at offset") && said.contains("shard 0 entry"), "{said}");
     assert_eq!(read_history(&world, group, 1, 2).await.unwrap().len(), 2);
     assert_eq!(read_history(&world, group, 4, 4).await.unwrap()[0].body, "three");
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_of_a_sealed_message_makes_no_entry_so_a_corrupt_block_fails_only_that_retry() {
+    let disk = FaultyDisk::new();
+    let world = uncached_node(&disk).await;
+    let group = world.group(1, &[10]).await;
+    let (shard, message) = (world.shard_of(group), text(group, 10, "once"));
+    let first = world.send(message.clone()).await;
+    shard.seal().await.unwrap();
+    let applied = shard.applied();
+    assert_eq!(world.send(message.clone()).await, Stored { duplicate: true, ..first });
+    assert_eq!(shard.applied(), applied);
+
+    disk.flip(&segment_path(&disk), 64 + 30, 1);
+    assert_eq!(shard.execute(Command::Send(message)).await, Err(ProposalError::Damaged));
+    assert_eq!(world.send(text(group, 10, "sends go on")).await.seq, first.seq.next());
     world.stop().await;
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use logstore::id::{ConversationId, SeqId};
 use sequencer::state::StateMemory;
 use sequencer::{
-    Clock, Command, MemoryBudget, MemoryUsage, Pressure, ProposalError, Send, SequencerOptions, SystemClock,
+    Batch, Clock, Command, MemoryBudget, MemoryUsage, Pressure, ProposalError, SequencerOptions, SystemClock,
 };
 use skein_test_support::wait_for;
 
@@ -68,7 +68,7 @@ async fn a_full_dedup_window_is_kept_and_refuses_messages_until_it_expires() {
     let (shard, first) = (world.shard_of(group), text(group, 1, "first"));
     let original = world.send(first.clone()).await;
     send_all(&world, group, 4_000, 10);
-    world.sequencer.limit_memory(MemoryBudget::new(256 << 10));
+    world.sequencer.limit_memory(MemoryBudget::new(3_850 * StateMemory::SEALED_ID_BYTES));
 
     wait_for("the shard to be sealed", async || seal_count(&world) == 1 && shard.status().unsealed_records == 0).await;
     wait_for("sends to be refused", async || {
@@ -77,8 +77,8 @@ async fn a_full_dedup_window_is_kept_and_refuses_messages_until_it_expires() {
     .await;
     let fresh = || Command::Send(text_with_id(group, 1, "later", id_at(clock.now())));
     assert_eq!(shard.execute(fresh()).await, Err(ProposalError::QueueFull));
-    let Send { conversation, sender, client_msg_id, .. } = first;
-    assert!(shard.read(|state, _| state.look_up_old(conversation, sender, client_msg_id)).is_some());
+    let retry = Batch { time: clock.now(), commands: vec![Command::Send(first.clone())] }.encode();
+    assert_eq!(shard.read(|state, _| state.id_lookups(&retry).len()), 1);
     assert!(shard.probe().await.is_ok(), "the node stays ready");
 
     // Message ids expire only when the log's timestamp advances. No client writes here, so the background task that

@@ -264,6 +264,10 @@ fn describe_memory_metrics() {
         "Seals (moves of journal entries to a segment file) started early to stay within the memory budget"
     );
     describe_counter!("skein_memory_refused_total", "Messages refused with the `busy` error for lack of memory");
+    describe_counter!(
+        "skein_dedup_lookups_total",
+        "Message ids that a log entry had to wait for, because they were read from segment files"
+    );
 }
 
 fn describe_outbound_metrics() {

@@ -7,8 +7,9 @@ use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::segment::{Item, SealedBody};
 
 use super::replica::{Log, Replica, restore_from_disk, sealed_records};
+use crate::shard::sealed_ids;
 use crate::shard::sealing::segments_needing_rewrite;
-use crate::{Command, Recall};
+use crate::{Batch, Command, GroupChange, Recall};
 
 /// The erased user.
 const ERASED_USER: UserId = UserId(17);
@@ -201,12 +202,12 @@ fn trimmed_records_in_the_dedup_window_keep_their_headers() {
     let bodies: Vec<_> =
         trimmed.map(|item| if let Item::Record(record) = item { Some(record.body.len()) } else { None }).collect();
     assert!(!bodies.is_empty() && bodies.iter().all(|body| *body == Some(0)), "{bodies:?}");
-    let restarted = restore_from_disk(&replica.disk.crash(Survives::Everything)).state;
-    assert_eq!(restarted.digest_over_sealed().unwrap(), replica.digest(), "and a restart knows the same ids");
-    let (one, head) = (log.record_headers().remove(1), |state: &crate::state::ShardState, head: &RecordHead| {
-        state.look_up_old(head.conversation, head.sender, head.client_msg_id).map(|(stored, _)| stored.seq)
-    });
-    assert_eq!(head(&restarted, &one), Some(one.seq));
+    let restarted = restore_from_disk(&replica.disk.crash(Survives::Everything));
+    assert_eq!(restarted.state.digest_over_sealed().unwrap(), replica.digest(), "and a restart knows the same ids");
+    let one = log.record_headers().remove(1);
+    let retry = Command::GroupChange(GroupChange::new(one.conversation, one.sender, one.client_msg_id, vec![], vec![]));
+    let lookups = restarted.state.id_lookups(&Batch { time: one.time, commands: vec![retry] }.encode());
+    assert_eq!(sealed_ids::find(&restarted.sealed, &lookups[0]).unwrap().map(|record| record.seq), Some(one.seq));
 }
 
 #[test]

@@ -174,7 +174,7 @@ impl Replica {
         self.journal.append(SHARD, made.collect(), Box::new(move |result| done.send(result.map_err(drop)).unwrap()));
         wait.recv().unwrap().unwrap();
         for (id, payload) in ids.zip(&log.entries[from..]) {
-            self.load_rows(id.index, payload);
+            self.core.ready_blocking(id.index, payload).unwrap();
             let batch = self.core.apply(id.index, payload).unwrap();
             outcomes.push((id.index, batch.applied.outcomes.clone()));
             if let Some(generation) = batch.applied.sealed {
@@ -183,13 +183,6 @@ impl Replica {
             }
         }
         outcomes
-    }
-
-    /// Loads the rows that an entry touches.
-    fn load_rows(&self, index: LogIndex, payload: &Bytes) {
-        while !self.core.is_ready(index, payload) {
-            self.core.load_rows_blocking().unwrap();
-        }
     }
 
     /// Writes a segment for each applied `Seal` command that does not have one yet.

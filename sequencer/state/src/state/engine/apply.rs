@@ -106,14 +106,19 @@ impl ShardState {
         self.fold_step();
     }
 
-    /// Whether all state rows that the log entry uses are in memory.
+    /// Whether all state rows and message ids that the log entry uses are in memory.
     #[doc(hidden)]
     pub fn has_rows_in_memory(&self, payload: &Bytes) -> bool {
-        let mut near = true;
-        if !self.is_whole() {
-            keys_of_entry(payload, &mut |key| near = near && self.is_near(&key));
+        if self.is_whole() && !self.dedup.has_sealed_ids() {
+            return true;
         }
-        near
+        batch::check(payload).into_iter().flatten().all(|(_, command)| {
+            let mut near = self.id_lookup(&command).is_none();
+            if !self.is_whole() {
+                keys_of_command(&command, &mut |key| near = near && self.is_near(&key));
+            }
+            near
+        })
     }
 
     fn apply_command(&mut self, command: Command, offset: u32, out: &mut Applied) -> Outcome {
@@ -275,16 +280,17 @@ impl ShardState {
 /// Calls `touch` with every state key that an entry uses, possibly repeatedly, except [`Key::Shard`]. An entry that
 /// does not decode uses none.
 pub(crate) fn keys_of_entry(payload: &Bytes, touch: &mut impl FnMut(Key)) {
-    let Ok(batch) = batch::check(payload) else { return };
-    for (_, view) in batch {
-        match view {
-            CommandView::Send(send) => keys_of_send(send.conversation(), send.sender(), touch),
-            CommandView::Other(command) => keys(&command, &mut |key| {
-                if key != Key::Shard {
-                    touch(key);
-                }
-            }),
-        }
+    batch::check(payload).into_iter().flatten().for_each(|(_, command)| keys_of_command(&command, touch));
+}
+
+fn keys_of_command(command: &CommandView<'_>, touch: &mut impl FnMut(Key)) {
+    match command {
+        CommandView::Send(send) => keys_of_send(send.conversation(), send.sender(), touch),
+        CommandView::Other(command) => keys(command, &mut |key| {
+            if key != Key::Shard {
+                touch(key);
+            }
+        }),
     }
 }
 

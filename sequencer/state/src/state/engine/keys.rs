@@ -1,8 +1,8 @@
 //! Lists the keys of the state rows that each command reads or writes. The keys are known before the command is
 //! applied.
 //!
-//! The shard's metadata row, its outboxes and inboxes, and the dedup window are always in memory, so they never need
-//! loading. Their keys are reported anyway, so that each command's key list is complete.
+//! The shard's metadata row, its outboxes and its inboxes are always in memory, so they never need loading.
+//! Their keys are reported anyway, so that each command's key list is complete.
 
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 

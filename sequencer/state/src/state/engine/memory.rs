@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use logstore::id::TimeMs;
+use logstore::segment::IdFilter;
 
 use super::member_index;
 use crate::row::Key;
@@ -33,8 +34,10 @@ pub struct StateMemory {
 }
 
 impl StateMemory {
-    /// The memory of a message id in the dedup window: 48 bytes, and its share of the hash index under a steady load.
+    /// The memory of a message id until its segment is published: 48 bytes, and its share of the hash index.
     pub const DEDUP_ID_BYTES: u64 = 68;
+    /// The memory of a message id from then on, until it leaves the dedup window.
+    pub const SEALED_ID_BYTES: u64 = IdFilter::BYTES_PER_ID as u64;
 }
 
 impl ShardState {
@@ -51,13 +54,13 @@ impl ShardState {
     }
 
     /// The log timestamp at which the oldest message ids in the dedup window expire. They are removed when an entry
-    /// with a later timestamp is applied. `None` if the window has no ids from before the last `Seal` command.
+    /// with a later timestamp is applied. `None` if the window has no ids that are only in segments.
     #[doc(hidden)]
     pub fn dedup_expiry(&self) -> Option<TimeMs> {
         self.dedup.expiry()
     }
 
-    /// The log timestamps at which the sealed parts of the dedup window expire, each with the bytes that it frees.
+    /// The log timestamps at which the condensed parts of the dedup window expire, each with the bytes that it frees.
     #[doc(hidden)]
     pub fn dedup_expiries(&self) -> impl Iterator<Item = (TimeMs, u64)> {
         self.dedup.expiries()

@@ -5,7 +5,7 @@
 //! | `apply` | Turns an entry into outcomes, and runs the checks that every command passes first |
 //! | `keys` | The rows that a command touches, which are known before it is applied |
 //! | `tables` | The tables whose rows may be evicted, and the operations on all of them |
-//! | `dedup` | The recently accepted message ids |
+//! | `dedup`, `message_ids` | The recently accepted message ids, and those that an entry needs from segments |
 //! | `effect` | Outboxes and inboxes, which apply each cross-shard message once and in order |
 //! | `effect_wait` | When the effects that a shard has queued are in force |
 //! | `memory`, `source` | Which rows are in memory, and the interface to those that are only in files |
@@ -26,6 +26,7 @@ pub(super) mod frozen;
 pub(super) mod keys;
 pub(super) mod member_index;
 pub(super) mod memory;
+mod message_ids;
 pub mod prefetch;
 pub(super) mod prefetch_sends;
 pub(super) mod prefetch_user;

@@ -31,7 +31,7 @@ impl ShardState {
         self.check_shard_owns_conversation(command.group)?;
         self.check_not_hidden_by_import(command.group)?;
         let key = MessageKey { conversation: command.group, sender: command.actor, id: command.request };
-        if let Some((stored, asked)) = self.dedup.find(self.dedup.hash(&key), &key) {
+        if let Some((stored, asked)) = self.dedup.find(&key) {
             return duplicate_or_conflict(stored, asked, command.hash());
         }
         self.dedup.admit(key.id, self.own.time, command.checked_upto)?;

@@ -42,7 +42,7 @@ impl ShardState {
         self.check_shard_owns_conversation(edit.group)?;
         self.check_not_hidden_by_import(edit.group)?;
         let key = MessageKey { conversation: edit.group, sender: edit.actor, id: edit.request };
-        if let Some((stored, asked)) = self.dedup.find(self.dedup.hash(&key), &key) {
+        if let Some((stored, asked)) = self.dedup.find(&key) {
             return duplicate_or_conflict(stored, asked, edit.hash());
         }
         self.dedup.admit(key.id, self.own.time, edit.checked_upto)?;

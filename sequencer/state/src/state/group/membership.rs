@@ -76,7 +76,7 @@ impl ShardState {
         self.check_shard_owns_conversation(change.group)?;
         self.check_not_hidden_by_import(change.group)?;
         let key = MessageKey { conversation: change.group, sender: change.actor, id: change.request };
-        if let Some((stored, body_hash)) = self.dedup.find(self.dedup.hash(&key), &key) {
+        if let Some((stored, body_hash)) = self.dedup.find(&key) {
             return self.retried_change_outcome(change, stored.seq, body_hash);
         }
         self.dedup.admit(key.id, self.own.time, change.checked_upto)?;

@@ -179,7 +179,7 @@ impl ShardState {
     fn retry_outcome(&self, key: &MessageKey, asked: BodyHash) -> Result<Option<Outcome>, Refusal> {
         self.check_shard_owns_conversation(key.conversation)?;
         self.check_not_hidden_by_import(key.conversation)?;
-        let known = self.dedup.find(self.dedup.hash(key), key);
+        let known = self.dedup.find(key);
         known.map(|(stored, before)| duplicate_or_conflict(stored, before, asked)).transpose()
     }
 

@@ -54,7 +54,7 @@ impl ShardState {
         self.check_not_hidden_by_import(recall.conversation)?;
         let key = MessageKey { conversation: recall.conversation, sender: recall.actor, id: recall.request };
         let asked = hash_of_recall(recall);
-        if let Some((stored, body_hash)) = self.dedup.find(self.dedup.hash(&key), &key) {
+        if let Some((stored, body_hash)) = self.dedup.find(&key) {
             return duplicate_or_conflict(stored, body_hash, asked);
         }
         self.dedup.admit(key.id, self.own.time, recall.checked_upto)?;

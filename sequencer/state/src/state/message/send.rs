@@ -37,7 +37,7 @@ impl ShardState {
         let key = message_key(send);
         let MessageKey { conversation, sender, .. } = key;
         self.check_shard_owns_conversation(conversation)?;
-        let known = self.dedup.find(keys.id, &key);
+        let known = self.dedup.find_hashed(keys.id, &key);
         #[cfg(feature = "plants")]
         let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::Plant::SkipDedup));
         if let Some((stored, body_hash)) = known {

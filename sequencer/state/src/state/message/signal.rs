@@ -52,7 +52,7 @@ impl ShardState {
         let unread_max = if is_near { UNREAD_SIGNALS_FOR_FRIENDS_MAX } else { UNREAD_SIGNALS_MAX };
         let body = SignalBody { news: News::Custom, from, id: request, about: UserId(0), text: name, content };
         let key = MessageKey { conversation: ConversationId::system(to), sender: from, id: request };
-        if let Some((stored, hash)) = self.dedup.find(self.dedup.hash(&key), &key) {
+        if let Some((stored, hash)) = self.dedup.find(&key) {
             let same = body.header_fields(&body.encode()).3 == hash;
             return if same { Ok(Outcome::Sent(stored)) } else { Err(Refusal::IdempotencyConflict) };
         }

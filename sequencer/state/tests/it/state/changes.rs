@@ -32,7 +32,7 @@ pub fn react(
     Command::React(Box::new(React { conversation, actor, request, checked_upto: 0, seq, text, is_added }))
 }
 
-fn count_reactions_command(conversation: ConversationId, request: ClientMsgId) -> Command {
+pub fn count_reactions_command(conversation: ConversationId, request: ClientMsgId) -> Command {
     Command::CountReactions(CountReactions { conversation, actor: UserId(10), request, checked_upto: 0, seq: SeqId(2) })
 }
 

@@ -80,7 +80,7 @@ pub fn members(conversation: ConversationId, users: &[u64]) -> Command {
 
 /// Builds the imported record with this seq_id. Record 1 is the group's creation, and later records are messages from
 /// user 10.
-fn imported_record(conversation: ConversationId, seq: u64) -> ImportedRecord {
+pub fn imported_record(conversation: ConversationId, seq: u64) -> ImportedRecord {
     let (kind, body) = match seq {
         1 if conversation == ConversationId::group(7) => (RecordKind::MEMBERSHIP, Bytes::from_static(b"who joined")),
         _ => (RecordKind::TEXT, Bytes::from(format!("number {seq}"))),

@@ -38,6 +38,7 @@ mod rebuild;
 mod refusals;
 mod removals;
 mod rows;
+mod sealed_ids;
 mod sends;
 mod sessions;
 mod split_readers;

@@ -278,7 +278,7 @@ fn a_friend_request_is_an_unread_record_in_the_recipients_system_log() {
     assert_eq!(system_notifications_in(&applied), [(of_b, News::Changed, false)]);
 }
 
-fn signal_command(to: UserId, from: UserId, request: ClientMsgId, content: &'static [u8]) -> Command {
+pub fn signal_command(to: UserId, from: UserId, request: ClientMsgId, content: &'static [u8]) -> Command {
     people_command(People::Signal { to, from, request, name: "call".into(), content: content.into() })
 }
 

@@ -15,12 +15,12 @@ fn upgraded_group() -> (Log, ConversationId) {
 }
 
 /// The record with this key, which follows the one with the key before it.
-fn record(conversation: ConversationId, key: u64, seq: u64, content: PlainContent) -> Command {
+pub fn record(conversation: ConversationId, key: u64, seq: u64, content: PlainContent) -> Command {
     let (id, seq, sender) = (ClientMsgId::imported(TimeMs(key), key), SeqId(seq), UserId(2));
     step(Import::Plain(PlainStep::Record(PlainRecord { conversation, follows: key - 1, seq, sender, id, content })))
 }
 
-fn text() -> PlainContent {
+pub fn text() -> PlainContent {
     PlainContent::Message { kind: RecordKind::TEXT, body: "old".into() }
 }
 

@@ -13,6 +13,7 @@ use skein_state::{Applied, Command, CursorMove, Effect, Error, Follow, Recall, T
 
 use super::changes::{edit, react};
 use super::log::{Log, START_MS, change, claim, create, id_at, send};
+use super::sealed_ids::assert_condensing_changes_nothing;
 
 type RowDelta = Vec<(Bytes, Option<Bytes>)>;
 
@@ -262,6 +263,7 @@ proptest! {
         }
         sealed.assert_rebuild_matches(at.index(sealed.seals.len()));
         sealed.assert_rebuild_matches(sealed.seals.len() - 1);
+        assert_condensing_changes_nothing(&sealed.log);
     }
 
     #[test]

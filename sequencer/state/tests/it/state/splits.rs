@@ -7,6 +7,7 @@ use skein_state::state::{Key, ShardState, name_home};
 use skein_state::{Command, Effect, Level, Outcome, Refusal, SplitStep, Stored};
 
 use super::log::{Cluster, Log, START_MS, claim, id_at, refused, send};
+use super::sealed_ids::Segments;
 
 const PARENT: ShardId = ShardId(0);
 
@@ -84,28 +85,29 @@ fn a_retry_is_recognized_through_two_splits_until_its_id_leaves_the_window() {
     let (mut log, mut rows) = (two_shards().logs.remove(0), Rows::new());
     let table = ShardTable::from_splits(2, &[PARENT, ShardId(3)]).unwrap();
     let group = log.group(group_of(&table, ShardId(4)), &[1, 2]);
-    let mut sent = Vec::new();
+    let (mut sent, mut segments) = (Vec::new(), Segments::default());
     for (epoch, child) in [(2, ShardId(3)), (3, ShardId(4))] {
         let message = send(group, 1, id_at(log.now, 1), "once");
-        sent.push((Stored { duplicate: true, ..log.stored(message.clone()) }, message));
-        assert_eq!(log.one(retire(1, epoch)), Outcome::Done);
+        let Outcome::Sent(stored) = segments.one(&mut log, message.clone()) else { panic!("not stored") };
+        sent.push((Outcome::Sent(Stored { duplicate: true, ..stored }), message));
+        assert_eq!(segments.one(&mut log, retire(1, epoch)), Outcome::Done);
         log = child_of(log, child, &mut rows);
-        sent.iter().for_each(|(stored, message)| assert_eq!(log.stored(message.clone()), *stored));
+        sent.iter().for_each(|(retried, message)| assert_eq!(segments.one(&mut log, message.clone()), *retried));
         log.now += 70_000;
     }
-    let is_known =
-        |log: &Log| [0, 70_000].map(|ms| log.state.look_up_old(group, UserId(1), id_at(START_MS + ms, 1)).is_some());
-    log.one(Command::Probe);
-    assert_eq!((is_known(&log), log.state.dedup_expiry().is_some()), ([false, true], true));
+    let mut is_known_after_probe = |log: &mut Log| {
+        segments.one(log, Command::Probe);
+        [0, 1].map(|place| segments.one(log, sent[place].1.clone()) == sent[place].0)
+    };
+    assert_eq!((is_known_after_probe(&mut log), log.state.dedup_expiry().is_some()), ([false, true], true));
     log.now += 70_000;
-    log.one(Command::Probe);
-    assert_eq!((is_known(&log), log.state.dedup_expiry()), ([false, false], None));
+    assert_eq!((is_known_after_probe(&mut log), log.state.dedup_expiry()), ([false, false], None));
 }
 
 type Rows = std::collections::BTreeMap<bytes::Bytes, bytes::Bytes>;
 
 /// Starts a child of a retired shard that has sealed only once. `rows` are those that the parent began with.
-fn child_of(mut parent: Log, child: ShardId, rows: &mut Rows) -> Log {
+fn child_of(parent: Log, child: ShardId, rows: &mut Rows) -> Log {
     let last = parent.state.frozen(parent.state.generation() - 1).unwrap();
     rows.extend(last.delta().map(|(key, value)| (key, value.unwrap())));
     let Ok(Row::Shard(mut row)) = Row::decode(&Key::Shard, &rows[&Key::Shard.encode()]) else { panic!("no shard row") };

@@ -42,13 +42,11 @@ pub(super) struct Chunk {
 }
 
 impl Chunk {
-    /// Creates a chunk for server ids near `first`, in the memory of a `spare` chunk if there is one.
-    pub fn new(first: ServerMsgId, spare: Option<Chunk>) -> Chunk {
-        let mut ids = spare.map_or_else(|| Vec::with_capacity(IDS_PER_CHUNK), |chunk| chunk.ids);
-        ids.clear();
+    /// Creates a chunk for server ids near `first`.
+    pub fn new(first: ServerMsgId) -> Chunk {
         // Leave half of the range for earlier ids, because segments restore them in the order of their conversations.
         let base = (first.0 & !mask(COUNTER_BITS)).wrapping_sub(1 << (ID_MS_SHIFT + MS_BITS - 1));
-        Chunk { ids, base, unpacked: Vec::new() }
+        Chunk { ids: Vec::with_capacity(IDS_PER_CHUNK), base, unpacked: Vec::new() }
     }
 
     pub fn is_full(&self) -> bool {
@@ -125,7 +123,7 @@ mod tests {
 
     #[test]
     fn results_on_both_sides_of_every_bound_are_read_back_exactly() {
-        let mut chunk = Chunk::new(ServerMsgId::pack(TimeMs(NOW_MS), ShardId(5), 77), None);
+        let mut chunk = Chunk::new(ServerMsgId::pack(TimeMs(NOW_MS), ShardId(5), 77));
         let near = NOW_MS - (1 << 20)..NOW_MS + (1 << 20);
         for ms in [near.start - 1, near.start, NOW_MS, near.end - 1, near.end] {
             for (shard, counter) in [(5, 0), (5, 1023), (4, 1023), (6, 0), (4095, 1)] {
@@ -143,7 +141,7 @@ mod tests {
     #[test]
     fn the_base_may_wrap_around() {
         for id in [0, 1, u64::MAX].map(ServerMsgId) {
-            assert!(is_packed(&mut Chunk::new(id, None), 1, id, id.time().0));
+            assert!(is_packed(&mut Chunk::new(id), 1, id, id.time().0));
         }
     }
 }

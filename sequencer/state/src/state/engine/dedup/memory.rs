@@ -1,11 +1,11 @@
 //! Measures the memory used by the message ids kept for deduplication, and frees it after a burst of messages.
 //!
-//! Invariant: nothing here changes the deduplication window. A message id is freed only after it has left the window
-//! and can be read from a segment file.
+//! Invariant: nothing here changes the deduplication window. A message id is freed only once it can be read from a
+//! segment file.
 
 use logstore::id::TimeMs;
 
-use super::{Chunk, Dedup, WINDOW_MS, widen_position_to_u64};
+use super::{Chunk, Dedup, SealedGeneration, WINDOW_MS, widen_position_to_u64};
 use crate::state::StateMemory;
 
 const ID_BYTES: u64 = StateMemory::DEDUP_ID_BYTES;
@@ -14,10 +14,10 @@ impl Dedup {
     /// The memory used by the ids currently held, in bytes.
     pub fn memory_bytes(&self) -> u64 {
         let unpacked: u64 = self.chunks.iter().map(Chunk::unpacked_bytes).sum();
-        let inherited = self.inherited_expiry().map_or(0, |(_, bytes)| bytes);
+        let filters: u64 = self.sealed.iter().map(SealedGeneration::bytes).sum();
         match self.next - self.first_position_in_memory() {
-            0 => inherited,
-            ids => ids * ID_BYTES + unpacked + inherited,
+            0 => filters,
+            ids => ids * ID_BYTES + unpacked + filters,
         }
     }
 
@@ -26,25 +26,25 @@ impl Dedup {
         self.next
     }
 
-    /// The log time after which the oldest message ids leave the deduplication window.
+    /// The log time after which the oldest filter is freed.
     pub fn expiry(&self) -> Option<TimeMs> {
         self.expiries().next().map(|(time, _)| time)
     }
 
-    /// For each ended generation that has ids in the window, the log time after which they leave it and their bytes.
+    /// For each condensed generation, the log time after which it leaves the window and the bytes of its filter.
     pub fn expiries(&self) -> impl Iterator<Item = (TimeMs, u64)> {
-        let ends = self.window.iter().skip(1).chain([&self.current]).map(|next| next.first);
-        let own = self.window.iter().zip(ends).filter(|(generation, end)| generation.first < *end).map(
-            |(generation, end)| {
-                (TimeMs(generation.ended.0.saturating_add(WINDOW_MS)), (end - generation.first) * ID_BYTES)
-            },
-        );
-        self.inherited_expiry().into_iter().chain(own)
+        self.sealed.iter().map(|sealed| {
+            let ended = self.window[(sealed.part.generation - self.window[0].number) as usize].ended;
+            (TimeMs(ended.0.saturating_add(WINDOW_MS)), sealed.bytes())
+        })
     }
 
     /// Whether [`Dedup::compact`] would free memory.
     pub fn can_compact(&self, published: u64) -> bool {
-        self.left.front().is_some_and(|oldest| oldest.number <= published) || self.is_index_oversized()
+        let has_unused_chunk = self.first_position_in_memory() == self.next && !self.chunks.is_empty();
+        has_unused_chunk
+            || self.left.front().is_some_and(|oldest| oldest.number <= published)
+            || self.is_index_oversized()
     }
 
     /// Frees the message ids that have left the deduplication window and are already in segment files. `published` is
@@ -71,9 +71,12 @@ impl Dedup {
 
 #[cfg(test)]
 mod tests {
-    use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, SeqId, ServerMsgId, UserId};
+    use logstore::RecordKind;
+    use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, UserId};
+    use logstore::segment::{SealedBody, SealedRecord};
 
     use super::super::IDS_PER_CHUNK;
+    use super::super::sealed::{SealedIds, SealedIdsBuilder};
     use super::*;
     use crate::Stored;
     use crate::row::MessageKey;
@@ -91,34 +94,58 @@ mod tests {
     }
 
     fn dedup_window_contains(dedup: &Dedup, n: u64) -> bool {
-        dedup.find(dedup.hash(&key(n)), &key(n)).is_some()
+        dedup.lookup_for(&key(n)).is_some() || dedup.find(&key(n)).is_some()
+    }
+
+    fn sealed_ids(ids: std::ops::Range<u64>) -> SealedIds {
+        let mut builder = SealedIdsBuilder::default();
+        for MessageKey { conversation, sender, id } in ids.map(key) {
+            builder.add(&SealedRecord {
+                conversation,
+                seq: SeqId(1),
+                ordinal: Ordinal(1),
+                kind: RecordKind::TEXT,
+                sender,
+                server_msg_id: ServerMsgId(0),
+                client_msg_id: id,
+                body_hash: BodyHash(1),
+                time: TimeMs(0),
+                index: LogIndex(1),
+                body: SealedBody::Removed,
+            });
+        }
+        builder.finish()
     }
 
     #[test]
-    fn a_steady_load_reuses_its_chunks_and_takes_the_estimated_memory() {
-        let (mut dedup, ids) = (Dedup::new(), 5 * IDS_PER_CHUNK as u64);
-        for seal in 1..=36 {
+    fn a_steady_load_takes_the_estimated_memory_and_at_most_3_mib_for_1000_messages_a_second() {
+        let (mut dedup, ids) = (Dedup::new(), 32_000);
+        for seal in 1..=12 {
             insert_ids(&mut dedup, seal * ids..(seal + 1) * ids);
-            assert!(dedup.spare_chunks.is_empty());
-            dedup.seal(TimeMs(seal * 10_001), LogIndex(seal));
-            dedup.advance(TimeMs(seal * 10_001));
-            dedup.release(seal);
-            assert_eq!(dedup.spare_chunks.len(), if seal > 12 { 5 } else { 0 });
+            let filters: u64 = dedup.expiries().map(|(_, bytes)| bytes).sum();
+            assert_eq!(dedup.memory_bytes(), ids * ID_BYTES + filters);
+            let allocated = (dedup.chunks.len() * IDS_PER_CHUNK * 48 + dedup.index.lines() * 64) as u64 + filters;
+            assert!(allocated <= 3 << 20, "{allocated} bytes");
+            assert!(allocated.abs_diff(dedup.memory_bytes()) <= allocated / 7, "{allocated} bytes");
+            dedup.seal(TimeMs(seal * 32_000), LogIndex(seal));
+            dedup.advance(TimeMs(seal * 32_000));
+            dedup.condense(seal, sealed_ids(seal * ids..(seal + 1) * ids));
+            while dedup.can_compact(seal) {
+                dedup.compact(seal);
+            }
         }
-        assert!((24 * ids..37 * ids).all(|n| dedup_window_contains(&dedup, n) == (n >= 25 * ids)));
-        assert_eq!(dedup.expiries().map(|(_, bytes)| bytes).sum::<u64>(), dedup.memory_bytes());
-        let id_bytes = 48 + dedup.index.lines() as u64 * 64 / (13 * ids);
-        assert!(id_bytes.abs_diff(ID_BYTES) <= 2, "{id_bytes} bytes for an id");
+        assert_eq!(dedup.memory_bytes(), 4 * ids * StateMemory::SEALED_ID_BYTES);
+        assert_eq!(dedup.expiry(), Some(TimeMs(9 * 32_000 + WINDOW_MS)));
+        assert!((9 * ids..13 * ids).all(|n| dedup_window_contains(&dedup, n)));
+        assert!((8 * ids..9 * ids).filter(|n| dedup_window_contains(&dedup, *n)).count() < 20);
     }
 
     #[test]
     fn memory_for_a_burst_of_ids_is_freed_after_the_dedup_window_while_newer_ids_are_kept() {
         let mut dedup = Dedup::new();
         insert_ids(&mut dedup, 0..200_000);
-        assert_eq!(dedup.expiry(), None, "the open generation never expires");
         dedup.seal(TimeMs(1_000), LogIndex(1));
         insert_ids(&mut dedup, 200_000..201_000);
-        assert_eq!(dedup.expiry(), Some(TimeMs(1_000 + WINDOW_MS)));
         assert!(!dedup.can_compact(1));
         dedup.compact(1);
         assert!(dedup_window_contains(&dedup, 0), "the window is never evicted");

@@ -1,13 +1,15 @@
 //! The dedup window: the recently accepted message ids, by which retries are recognized.
 //!
 //! ```text
-//!            left the window                  the window
-//!   |--- gen 1 ---|--- gen 2 ---|--- gen 3 ---|--- current ---|      accepted ids, in order of acceptance
-//!   first         ^             floor         ^ Seal          next
+//!   left the window                   the window
+//!   |--- gen 1 ---|--- gen 2 ---|--- gen 3 ---|--- gen 4 ---|--- current ---|   accepted ids, in order of acceptance
+//!                 ^ floor                     ^ condensed   ^ Seal          next
+//!                 |<-- filters and segments ->|<--------- in full --------->|
 //! ```
 //!
-//! Message ids are stored in full, not as hashes, in one sequence (the `chunk` module). `Seal` commands divide that
-//! sequence into parts called generations. Ids are found through many small hash tables (the `index` module).
+//! `Seal` commands divide the accepted ids into generations. Until a generation's segment is published, its ids are
+//! stored in full, in one sequence (the `chunk` module), and found through many small hash tables (the `index` module).
+//! Such an id costs about 68 bytes. Then the generation is condensed to a filter of 4 bytes an id (the `sealed` module).
 //!
 //! Invariants:
 //!
@@ -17,21 +19,20 @@
 //!   would refuse what another accepts.
 //! - Only the ids of accepted messages are kept. Refused messages are not stored in segments, so their ids could not be
 //!   restored when the state is rebuilt.
-//! - Message ids that leave the deduplication window are not freed at once. They stay in memory for lookups until this
-//!   node has written and published their segment file, because until then they are stored nowhere else. An id costs
-//!   about 68 bytes.
+//! - An id stays in memory until this node has published its segment, even after it has left the window, because until
+//!   then it is stored nowhere else.
 
 mod accepted;
 mod chunk;
 mod index;
-pub(in crate::state) mod inherited;
 mod memory;
+pub(in crate::state) mod sealed;
 mod window;
 
 use std::collections::VecDeque;
 use std::hash::BuildHasher;
 
-use hashbrown::DefaultHashBuilder;
+use hashbrown::{DefaultHashBuilder, HashMap};
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ClientMsgId, LogIndex, TimeMs};
 
@@ -39,18 +40,21 @@ use crate::row::{MessageKey, SKEW_MS};
 use crate::{Refusal, Stored};
 use chunk::{Chunk, IDS_PER_CHUNK};
 use index::Index;
-use inherited::SharedWindow;
+use sealed::{LoadedId, SealedGeneration};
 
 /// Minimum time that a message id stays in the deduplication window, counted from the first `Seal` command after the
 /// message.
 const WINDOW_MS: u64 = 2 * 60 * 1000;
-/// One freed chunk is kept for reuse for this many in use. That covers a generation under heavy load, so that new ids
-/// touch no fresh pages.
-const CHUNKS_PER_SPARE: usize = 10;
 
 /// The client's timestamp in a message id: the first 48 bits of a UUIDv7, in milliseconds.
 fn client_timestamp(id: ClientMsgId) -> TimeMs {
     TimeMs((id.0 >> 80) as u64)
+}
+
+/// Whether a record's id enters the window. Nobody retries the texts and reactions of a plain import. A message with
+/// files is looked up by its id.
+fn is_remembered(kind: RecordKind, id: ClientMsgId) -> bool {
+    !(id.is_imported() && matches!(kind.plain(), RecordKind::TEXT | RecordKind::REACTED))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -75,7 +79,6 @@ pub(crate) struct Dedup {
     hasher: DefaultHashBuilder,
     index: Index,
     chunks: VecDeque<Chunk>,
-    spare_chunks: Vec<Chunk>,
     /// Accepted message ids are numbered consecutively. This is the number of the first id in `chunks`.
     first: u64,
     /// Accepted message ids are numbered consecutively. This is the number that the next one will get.
@@ -90,8 +93,14 @@ pub(crate) struct Dedup {
     /// The timestamp of the last log entry before the deduplication window. `None` if the window reaches back to the
     /// beginning of the log.
     floor: Option<TimeMs>,
-    /// In a child of a split, the ids that its parent accepted.
-    inherited: Option<SharedWindow>,
+    /// The position of the first id whose generation is not condensed.
+    condensed: u64,
+    /// The condensed generations of the window, oldest first.
+    sealed: VecDeque<SealedGeneration>,
+    /// The latest client timestamp in `sealed`. Nearly every new id has a later one, and needs no filter.
+    newest_sealed: TimeMs,
+    /// The ids that were read from segments for the next entry.
+    loaded: HashMap<MessageKey, LoadedId>,
 }
 
 impl Dedup {
@@ -100,14 +109,16 @@ impl Dedup {
             hasher: DefaultHashBuilder::default(),
             index: Index::new(),
             chunks: VecDeque::new(),
-            spare_chunks: Vec::new(),
             first: 0,
             next: 0,
             left: VecDeque::new(),
             window: VecDeque::new(),
             current: Generation { number: 1, after: LogIndex(0), first: 0, ended: TimeMs(0) },
             floor: None,
-            inherited: None,
+            condensed: 0,
+            sealed: VecDeque::new(),
+            newest_sealed: TimeMs(0),
+            loaded: HashMap::new(),
         }
     }
 
@@ -133,22 +144,26 @@ impl Dedup {
     }
 
     /// The stored result for a message id that is in the deduplication window.
-    pub fn find(&self, hash: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
+    pub fn find(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
+        assert_eq!(self.lookup_for(key), None, "an id must be loaded before its entry is applied");
+        self.find_hashed(self.hash(key), key)
+    }
+
+    /// Like [`Dedup::find`], for a send.
+    pub fn find_hashed(&self, hash: u64, key: &MessageKey) -> Option<(Stored, BodyHash)> {
         match self.find_accepted_id_from_position(self.window_start(), hash, key) {
-            None if self.inherited.is_some() => self.find_inherited(hash, key),
+            None if !self.loaded.is_empty() => self.loaded.get(key)?.found,
             found => found,
         }
     }
 
-    /// Returns the stored send result and body hash for a message id that is still in memory, whether or not the id is
-    /// still within the deduplication window.
+    /// Returns the stored send result and body hash for a message id that is still in memory in full, whether or not
+    /// the id is still within the deduplication window.
     pub fn find_in_memory(&self, key: &MessageKey) -> Option<(Stored, BodyHash)> {
-        let hash = self.hash(key);
-        let own = self.find_accepted_id_from_position(self.first_position_in_memory(), hash, key);
-        own.or_else(|| self.find_inherited(hash, key))
+        self.find_accepted_id_from_position(self.first_position_in_memory(), self.hash(key), key)
     }
 
-    /// Checks that a message id that was not found in memory may be accepted as new. The proposing node has already
+    /// Checks that a message id that was not found in the window may be accepted as new. The proposing node has already
     /// searched some segment files for the id. `checked_upto` is the number of the last seal (flush of the journal to a
     /// segment) that its search covered.
     pub fn admit(&self, id: ClientMsgId, now: TimeMs, checked_upto: u64) -> Result<(), Refusal> {
@@ -187,17 +202,16 @@ impl Dedup {
         self.next += 1;
     }
 
-    /// Like [`Dedup::insert`], for a record that a plain import may have added. Nobody retries those, so their texts
-    /// and reactions take no memory here. A message with files is looked up by its id.
+    /// Like [`Dedup::insert`], for a record that a plain import may have added.
     pub fn remember(&mut self, kind: RecordKind, key: &MessageKey, stored: &Stored, body_hash: BodyHash) {
-        if !(key.id.is_imported() && matches!(kind.plain(), RecordKind::TEXT | RecordKind::REACTED)) {
+        if is_remembered(kind, key.id) {
             self.insert(self.hash(key), key, stored, body_hash);
         }
     }
 
     #[cold]
     fn add_chunk(&mut self, first: &Stored) -> &mut Chunk {
-        self.chunks.push_back(Chunk::new(first.server_msg_id, self.spare_chunks.pop()));
+        self.chunks.push_back(Chunk::new(first.server_msg_id));
         self.chunks.back_mut().expect("a chunk was just added")
     }
 
@@ -212,6 +226,9 @@ impl Dedup {
     /// Moves expired message ids out of the deduplication window. All ids accepted between two `Seal` commands leave
     /// together. Called after every entry.
     pub fn advance(&mut self, now: TimeMs) {
+        if !self.loaded.is_empty() {
+            self.loaded = HashMap::new();
+        }
         while let Some(oldest) = self.window.front().copied() {
             if now.0 <= oldest.ended.0.saturating_add(WINDOW_MS) {
                 return;
@@ -219,11 +236,14 @@ impl Dedup {
             self.window.pop_front();
             self.left.push_back(oldest);
             self.floor = Some(oldest.ended);
+            if self.sealed.pop_front_if(|sealed| sealed.part.generation == oldest.number).is_some() {
+                self.note_newest_sealed();
+            }
         }
     }
 
-    /// The index of the last log entry before the dedup window (the recent period whose message ids are kept in
-    /// memory). A restart reloads the message ids of all later entries from segments and the journal.
+    /// The index of the last log entry before the dedup window (the recent period whose message ids the
+    /// state machine knows). A restart reloads the message ids of all later entries from segments and the journal.
     pub fn begins_after(&self) -> LogIndex {
         self.window.front().unwrap_or(&self.current).after
     }
@@ -231,20 +251,13 @@ impl Dedup {
     /// Frees the message ids that have left the deduplication window and were written to segment files by the `Seal`
     /// commands up to number `upto`. Those segments must already be readable on this node.
     pub fn release(&mut self, upto: u64) {
-        if self.has_outlived_inherited() {
-            self.inherited = None;
-        }
         while self.left.front().is_some_and(|oldest| oldest.number <= upto) {
             self.left.pop_front();
         }
         let held = self.first_position_in_memory();
-        while self.first + IDS_PER_CHUNK as u64 <= held
-            && let Some(chunk) = self.chunks.pop_front()
-        {
+        while self.first + IDS_PER_CHUNK as u64 <= held && self.chunks.pop_front().is_some() {
             self.first += IDS_PER_CHUNK as u64;
-            self.spare_chunks.push(chunk);
         }
-        self.spare_chunks.truncate(self.chunks.len() / CHUNKS_PER_SPARE);
     }
 
     /// Returns where the deduplication window starts, for use in the state digest. The first value is the number of the
@@ -254,12 +267,13 @@ impl Dedup {
         (self.window.front().unwrap_or(&self.current).number, self.floor)
     }
 
+    /// The position of the window's first id that is stored in full.
     fn window_start(&self) -> u64 {
-        self.window.front().unwrap_or(&self.current).first
+        self.window.front().unwrap_or(&self.current).first.max(self.condensed)
     }
 
     fn first_position_in_memory(&self) -> u64 {
-        self.left.front().map_or(self.window_start(), |oldest| oldest.first)
+        self.left.front().map_or(self.window_start(), |oldest| oldest.first.max(self.condensed))
     }
 
     #[inline(always)]
