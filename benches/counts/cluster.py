@@ -138,8 +138,9 @@ class Cluster:
             wait_until(node.is_asleep, "a node to be idle", pause_s=0.0002)
 
 
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=TIMEOUT_S)
+def run(*command: str | Path, lasts_s: int = 0) -> str:
+    """`lasts_s` is the time that the command is meant to take."""
+    done = subprocess.run(command, env=environment(), capture_output=True, text=True, timeout=lasts_s + TIMEOUT_S)
     if done.returncode != 0:
         raise Failure(f"{' '.join(map(str, command))} exited with {done.returncode}: {done.stdout}{done.stderr}")
     return done.stdout
