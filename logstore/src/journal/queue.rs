@@ -27,13 +27,16 @@ pub(crate) struct Queue {
     /// exceed it.
     batch_bytes_max: usize,
     bytes: usize,
+    /// The truncations, purges and tombstones that are queued or being written.
+    removals: usize,
 }
 
 impl Queue {
     /// An empty queue whose batches hold at most `batch_bytes_max` bytes of frames, unless a single operation is
     /// larger.
     pub fn new(batch_bytes_max: usize) -> Queue {
-        Queue { urgent: VecDeque::new(), appends: VecDeque::new(), spares: Vec::new(), batch_bytes_max, bytes: 0 }
+        let (urgent, appends, spares) = Default::default();
+        Queue { urgent, appends, spares, batch_bytes_max, bytes: 0, removals: 0 }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -60,6 +63,7 @@ impl Queue {
     /// Queues an operation ahead of the waiting appends of other shards.
     pub fn push_urgent(&mut self, work: QueuedOperation, frames: &[EncodedFrame]) {
         self.bytes += total_len(frames);
+        self.removals += usize::from(work.what.removes_entries());
         if self.appends.iter().any(|batch| batch.works.iter().any(|append| append.shard == work.shard)) {
             self.move_appends_to_urgent_queue(work.shard);
         }
@@ -88,15 +92,15 @@ impl Queue {
         batches.flat_map(|batch| batch.works)
     }
 
-    /// Records that `bytes` bytes of operations have been written.
-    pub fn written(&mut self, bytes: usize) {
-        self.bytes -= bytes;
+    /// Records that an operation has been synced.
+    pub fn synced(&mut self, work: &QueuedOperation) {
+        self.bytes -= work.bytes();
+        self.removals -= usize::from(work.what.removes_entries());
     }
 
-    /// Whether a truncation, purge or tombstone is still queued.
+    /// Whether a truncation, purge or tombstone is not yet synced.
     pub fn has_removal(&self) -> bool {
-        let mut works = self.urgent.iter().flat_map(|batch| &batch.works);
-        works.any(|work| work.what.removes_entries())
+        self.removals > 0
     }
 
     /// Moves a shard's queued appends to the urgent queue, which is written ahead of the ordinary appends.
@@ -190,7 +194,7 @@ mod tests {
                 assert_eq!(head.shard, work.shard);
                 assert!(!matches!(&work.what, OperationKind::Append { first, .. } if *first != head.id.index));
             }
-            queue.written(batch.works.iter().map(QueuedOperation::bytes).sum());
+            batch.works.iter().for_each(|work| queue.synced(work));
             order.extend(batch.works.iter().map(describe));
         }
         order
@@ -209,6 +213,16 @@ mod tests {
             assert_eq!(drain(&mut queue), ["1:1", "1:2", "1:vote", "4:vote", "2:1", "3:1", "1:3"]);
             assert_eq!(queue.bytes(), 0);
         }
+    }
+
+    #[test]
+    fn a_removal_counts_until_it_is_synced() {
+        let (mut queue, mut batch, what) = (Queue::new(MAX), Batch::new(), OperationKind::Purge(LogId::default()));
+        queue.push_urgent(queued_operation(1, what.clone()), what.encode_frame(ShardId(1)).as_slice());
+        queue.take(&mut batch);
+        assert!(queue.is_empty() && queue.has_removal());
+        queue.synced(&batch.works[0]);
+        assert!(!queue.has_removal());
     }
 
     #[test]

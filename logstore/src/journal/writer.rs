@@ -467,16 +467,14 @@ impl Writer {
     /// Records the file positions of the synced entries, then notifies the waiting callers. Returns whether any journal
     /// files may now be unused, and whether any entries are waiting to be copied out of old files.
     fn publish_synced_block(&mut self, block: JournalPosition) -> (bool, bool) {
-        let mut bytes = 0;
         let mut forgot = !self.copies.is_empty();
         let (wants_copies, evicted) = {
             let mut state = self.shared.state.lock();
             for work in &self.batch.works {
-                bytes += work.bytes();
+                state.queue.synced(work);
                 index_synced_entries(&mut state, work, self.batch.block.at(&work.frames), block);
                 forgot |= work.what.removes_entries();
             }
-            state.queue.written(bytes);
             for (copy, start) in self.copies.drain(..).zip(self.copy_starts.drain(..)) {
                 let to = JournalPosition { offset: block.offset + start, ..block };
                 record_copied_entry_position(&mut state, &copy, to);
