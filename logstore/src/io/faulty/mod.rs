@@ -335,6 +335,7 @@ impl DataFile for FaultyFile {
             state.released_syncs = state.released_syncs.saturating_sub(1);
             state.held_syncs -= 1;
         }
+        let is_off = state.power_steps == Some(0);
         let attempt = state.check_file_operation(Operation::Sync, self.file);
         let file = &mut state.files[self.file];
         match attempt {
@@ -346,6 +347,8 @@ impl DataFile for FaultyFile {
                 }
                 Ok(state.sync_time)
             }
+            // The power failed during the sync, so any part of the data may have reached the disk.
+            Err(error) if is_off => Err(error),
             Err(error) => {
                 // As on Linux, data whose write failed is now marked clean, so the next sync will succeed without
                 // writing it.
@@ -421,6 +424,16 @@ mod tests {
         file.write_at(b"last", 0).unwrap();
         assert!(file.sync_data().is_err());
         assert!(disk.list("d").is_err());
+    }
+
+    #[test]
+    fn a_power_cut_during_a_sync_can_tear_its_bytes() {
+        let disk = FaultyDisk::new();
+        write_sample_file(&disk, &[2; 1024]);
+        let file = disk.open("d/b").unwrap();
+        disk.power_off_after(0);
+        assert!(file.sync_data().is_err());
+        assert_eq!(disk.crash(Survives::Prefix(512)).bytes("d/b"), [[2; 512], [1; 512]].concat());
     }
 
     #[test]
