@@ -1,6 +1,7 @@
 //! Three sequencers in one process that reach each other over sockets.
 
 mod clocks;
+mod compaction;
 mod garbage;
 mod levels;
 mod memory;

@@ -56,7 +56,8 @@ pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
         if shard.core.is_stopped() {
             return;
         }
-        if shard.leads() && !shard.is_retired() {
+        // An operator's request is known only to the replica that received it, which forwards its proposals.
+        if (shard.leads() || shard.core.sealing().is_compacting()) && !shard.is_retired() {
             for command in next_compaction_commands(&shard, &mut rewrites, &when).await {
                 propose_compaction(&shard, command).await;
             }
