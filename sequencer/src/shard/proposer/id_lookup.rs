@@ -9,21 +9,13 @@ use std::sync::Arc;
 
 use hashbrown::HashMap;
 use logstore::SegmentSet;
-use logstore::id::{BodyHash, ClientMsgId, ConnectionId, ConversationId, TimeMs, UserId};
+use logstore::id::{BodyHash, ConnectionId, TimeMs};
 use logstore::segment::SealedRecord;
 
 use crate::shard::core::ShardCore;
 use crate::shard::proposer::lookup_limit::{SenderLookupRateLimiter, message_id_timestamp};
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::{Error, MessageName, ProposalError, ShardScale, Stored, runtime};
-
-/// A message's idempotency key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(super) struct IdempotencyKey {
-    pub(super) conversation: ConversationId,
-    pub(super) sender: UserId,
-    pub(super) id: ClientMsgId,
-}
 
 /// The result of searching for an earlier attempt to send the same message.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,7 +40,7 @@ pub(super) struct IdLookups {
     limit: SenderLookupRateLimiter,
     /// Lookups of message ids in segment files. The value is `None` while the lookup runs, and then its result until
     /// that is collected. Each lookup belongs to a queued command, so the queue limit also bounds this map.
-    reads: HashMap<IdempotencyKey, Option<Result<IdLookupResult, ProposalError>>>,
+    reads: HashMap<MessageName, Option<Result<IdLookupResult, ProposalError>>>,
 }
 
 impl IdLookups {
@@ -61,7 +53,7 @@ impl IdLookups {
         &mut self,
         core: &Arc<ShardCore>,
         proposer: &Arc<Proposer>,
-        id: IdempotencyKey,
+        id: MessageName,
         connection: ConnectionId,
         now: TimeMs,
     ) -> Result<IdLookupResult, PendingLookupReason> {
@@ -76,8 +68,7 @@ impl IdLookups {
         }
         let (checked_upto, has_segments) = {
             let (state, records) = &*core.read();
-            let message = MessageName { conversation: id.conversation, sender: id.sender, id: id.id };
-            if !state.needs_look_up(id.id) && !state.may_have_sealed(message) {
+            if !state.needs_look_up(id.id) && !state.may_have_sealed(id) {
                 return Ok(IdLookupResult::default());
             }
             if !self.limit.allows(id.sender, now) {
@@ -98,7 +89,7 @@ impl IdLookups {
     }
 
     /// Stores a finished lookup's result, for the waiting command to collect.
-    pub(super) fn store_result(&mut self, id: IdempotencyKey, answer: Result<IdLookupResult, ProposalError>) {
+    pub(super) fn store_result(&mut self, id: MessageName, answer: Result<IdLookupResult, ProposalError>) {
         if let Some(read) = self.reads.get_mut(&id) {
             *read = Some(answer);
         }
@@ -115,12 +106,12 @@ impl IdLookups {
 fn spawn_lookup(
     core: Arc<ShardCore>,
     proposer: Arc<Proposer>,
-    id: IdempotencyKey,
+    id: MessageName,
     connection: ConnectionId,
     checked_upto: u64,
 ) {
     runtime::spawn(async move {
-        let IdempotencyKey { conversation, sender, id: client_msg_id } = id;
+        let MessageName { conversation, sender, id: client_msg_id } = id;
         let not_before = core.read().0.own_row().clock.earliest_time_since_id(message_id_timestamp(client_msg_id));
         let find = move |segments: &SegmentSet| segments.find_id(conversation, sender, client_msg_id, not_before);
         let answer = match core.read_segments(find).await {

@@ -11,10 +11,10 @@ use hashbrown::HashMap;
 use logstore::id::{BodyHash, ConnectionId, UserId};
 
 use crate::shard::core::ShardCore;
-use crate::shard::proposer::id_lookup::{IdempotencyKey, PendingLookupReason};
+use crate::shard::proposer::id_lookup::PendingLookupReason;
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::state::{Brought, HeirSearch, StateView};
-use crate::{GroupChange, Outcome, ProposalError, Refusal, Result, Stored, runtime};
+use crate::{GroupChange, MessageName, Outcome, ProposalError, Refusal, Result, Stored, runtime};
 
 /// Members scanned per acquisition of the state lock when searching for a group's next owner. One batch delays applying
 /// entries by about 100 us.
@@ -35,7 +35,7 @@ pub(super) enum MemberLookupResult {
 pub(super) struct MemberLookups {
     /// The lookups in progress (value `None`), and the results that have not been collected yet. The map's size is
     /// bounded, because each lookup belongs to one queued command.
-    reads: HashMap<IdempotencyKey, Option<std::result::Result<MemberLookupResult, ProposalError>>>,
+    reads: HashMap<MessageName, Option<std::result::Result<MemberLookupResult, ProposalError>>>,
 }
 
 impl MemberLookups {
@@ -45,7 +45,7 @@ impl MemberLookups {
         &mut self,
         core: &Arc<ShardCore>,
         proposer: &Arc<Proposer>,
-        (id, connection): (IdempotencyKey, ConnectionId),
+        (id, connection): (MessageName, ConnectionId),
         change: &GroupChange,
         accepted: Option<(Stored, BodyHash)>,
     ) -> std::result::Result<MemberLookupResult, PendingLookupReason> {
@@ -68,7 +68,7 @@ impl MemberLookups {
     /// Stores a finished lookup's result, for the waiting command to collect.
     pub(super) fn store_result(
         &mut self,
-        id: IdempotencyKey,
+        id: MessageName,
         answer: std::result::Result<MemberLookupResult, ProposalError>,
     ) {
         if let Some(read) = self.reads.get_mut(&id) {
@@ -107,7 +107,7 @@ pub(super) fn try_read_state<T>(core: &ShardCore, look: impl FnOnce(&StateView<'
 fn spawn_lookup(
     core: Arc<ShardCore>,
     proposer: Arc<Proposer>,
-    (id, connection): (IdempotencyKey, ConnectionId),
+    (id, connection): (MessageName, ConnectionId),
     change: GroupChange,
     accepted: Option<(Stored, BodyHash)>,
 ) {

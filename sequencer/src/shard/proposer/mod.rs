@@ -31,11 +31,11 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use crate::shard::admission::AdmissionGate;
-use crate::shard::proposer::id_lookup::{IdLookupResult, IdempotencyKey};
+use crate::shard::proposer::id_lookup::IdLookupResult;
 use crate::shard::proposer::member_lookup::MemberLookupResult;
 use crate::shard::proposer::pending::QueueQuotaUsage;
 use crate::shard::proposer::reply::ProposalCallback;
-use crate::{Command, PipelineSlot, Proposal, ProposalError, encoded_len};
+use crate::{Command, MessageName, PipelineSlot, Proposal, ProposalError, encoded_len};
 
 pub(crate) use pacer::EntryPacer;
 pub use pause::Pause;
@@ -101,9 +101,9 @@ enum ProposerEvent {
     Closed(ConnectionId),
     /// The search of the segment files for an earlier use of an old message id has finished. The commands of the given
     /// connection were waiting for this result.
-    LookedUp(IdempotencyKey, ConnectionId, Result<IdLookupResult, ProposalError>),
+    LookedUp(MessageName, ConnectionId, Result<IdLookupResult, ProposalError>),
     /// The lookup of member data that a group change was waiting for has finished.
-    FoundOfChange(IdempotencyKey, ConnectionId, Result<MemberLookupResult, ProposalError>),
+    FoundOfChange(MessageName, ConnectionId, Result<MemberLookupResult, ProposalError>),
 }
 
 impl Proposer {

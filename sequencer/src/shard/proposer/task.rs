@@ -16,7 +16,7 @@ use crate::runtime::{Gatherer, Speculation};
 use crate::shard::core::ShardCore;
 use crate::shard::log_time::Timestamp;
 use crate::shard::proposer::hold::passes_hold;
-use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, IdempotencyKey, PendingLookupReason};
+use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, PendingLookupReason};
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
 use crate::shard::proposer::lookup_limit::{may_be_refused_temporarily, message_id_timestamp};
 use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
@@ -389,7 +389,7 @@ impl ProposerTask {
             SendOrderVerdict::Hold => return CommandAdmission::Hold,
             SendOrderVerdict::Refuse => return CommandAdmission::Answer(Err(ProposalError::PredecessorFailed)),
         }
-        let id = IdempotencyKey { conversation: send.conversation, sender: send.sender, id: send.client_msg_id };
+        let id = MessageName { conversation: send.conversation, sender: send.sender, id: send.client_msg_id };
         let found = match self.look_up(id, connection_of(slot)) {
             Ok(IdLookupResult { checked_upto, found }) => {
                 send.checked_upto = checked_upto;
@@ -414,7 +414,7 @@ impl ProposerTask {
     /// send order. If its request id is old, this looks up whether the id was already used. If the owner is leaving, it
     /// finds the next owner.
     fn admit_group_change(&mut self, change: &mut GroupChange) -> CommandAdmission {
-        let id = IdempotencyKey { conversation: change.group, sender: change.actor, id: change.request };
+        let id = MessageName { conversation: change.group, sender: change.actor, id: change.request };
         let IdLookupResult { checked_upto, found } = match self.look_up(id, connection_of(None)) {
             Ok(looked_up) => looked_up,
             Err(not_now) => return not_now.into(),
@@ -439,7 +439,7 @@ impl ProposerTask {
             return CommandAdmission::Take;
         };
         let Some((conversation, checked_upto)) = command.dedup_fields_mut() else { return CommandAdmission::Take };
-        match self.look_up(IdempotencyKey { conversation, sender, id: request }, connection_of(None)) {
+        match self.look_up(MessageName { conversation, sender, id: request }, connection_of(None)) {
             Ok(IdLookupResult { found: Some((stored, before)), .. }) => {
                 duplicate_or_conflict(stored, before, hash).into()
             }
@@ -451,7 +451,7 @@ impl ProposerTask {
         }
     }
 
-    fn look_up(&mut self, id: IdempotencyKey, connection: ConnectionId) -> Result<IdLookupResult, PendingLookupReason> {
+    fn look_up(&mut self, id: MessageName, connection: ConnectionId) -> Result<IdLookupResult, PendingLookupReason> {
         self.old_ids.look_up(&self.core, &self.proposer, id, connection, self.clock.now())
     }
 
