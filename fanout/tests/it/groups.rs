@@ -1,9 +1,9 @@
 use std::time::Duration;
 
 use fanout::{Code, Limits};
-use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::Role;
-use sequencer::{GroupEdited, GroupSet, Joining};
+use sequencer::{GroupEdited, GroupSet, Joining, Level};
 
 use crate::world::{World, all, id_now};
 
@@ -33,6 +33,27 @@ async fn a_retried_request_that_filled_the_group_to_its_limit_succeeds() {
     assert_eq!(added, (SeqId(2), vec![ben]));
     assert_eq!(groups.add(ann, group, vec![ben], request).await.unwrap(), added);
     assert_eq!(groups.add(ann, group, vec![cam], id_now()).await.unwrap_err().code, Code::LimitReached);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_retry_of_a_members_addition_or_join_does_not_bring_them_back() {
+    let world = World::new().await;
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (groups, group) = (&world.services.groups, world.group(ann, &[ben]).await);
+    let open = GroupSet { joining: Some(Joining::Open), ..GroupSet::default() };
+    groups.edit(ann, group, GroupEdited::Set(open), id_now()).await.unwrap();
+    let link = groups.make_link(ann, group, (TimeMs(u64::MAX), 9), id_now()).await.unwrap().text;
+    let (addition, join, join_by_link) = (id_now(), id_now(), id_now());
+    let attempt = async || {
+        assert_eq!(groups.add(ann, group, vec![ben], addition).await, Ok((SeqId(0), Vec::new())));
+        assert_eq!(groups.join(ben, group, join).await, Ok((SeqId(0), true)));
+        assert_eq!(groups.join_by_link(ben, &link, join_by_link).await, Ok((group, SeqId(0))));
+    };
+    attempt().await;
+    groups.leave(ben, group, id_now()).await.unwrap();
+    attempt().await;
+    assert_eq!(groups.members(ann, group, None, None, 0).await.unwrap().member_count, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

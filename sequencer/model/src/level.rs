@@ -30,8 +30,10 @@ impl Level {
     pub const NINTH: Level = Level(9);
     /// The format level that adds streaming replies, and imports into existing conversations.
     pub const TENTH: Level = Level(10);
+    /// The format level that recognizes the retry of a request that wrote no record.
+    pub const ELEVENTH: Level = Level(11);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::TENTH;
+    pub const NEWEST: Level = Level::ELEVENTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -89,6 +91,7 @@ impl Level {
                 "an import can add to conversations that already have messages",
                 "the search index is kept across restarts",
             ],
+            Level::ELEVENTH => &["a late retry of a request that changed nothing does not undo a later change"],
             _ => &[],
         }
     }

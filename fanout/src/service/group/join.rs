@@ -5,7 +5,7 @@
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{MemberRow, Pending, Role, SYSTEM_USER, StateView};
-use sequencer::{GroupEdit, GroupEdited};
+use sequencer::{GroupChange, GroupEdit, GroupEdited, Level, LinkId};
 
 use super::ban::check_not_banned;
 use super::settings::{GroupInfo, info};
@@ -31,7 +31,7 @@ impl Groups {
         check_request_id(request)?;
         let known = self.info_for_joining(user, group).await?;
         if known.role.is_some() {
-            return Ok((SeqId(0), true));
+            return self.remember_join_of_member(user, group, request).await.map(|()| (SeqId(0), true));
         }
         if known.settings.lets_in(user) {
             return match self.add_consenting_members(user, group, vec![user], request).await {
@@ -48,6 +48,26 @@ impl Groups {
         };
         let asked = GroupEdit { group, actor: user, request, checked_upto: 0, what: GroupEdited::Asked, admins };
         self.propose_invitation_or_join_request(asked).await.map(|seq| (seq, false))
+    }
+
+    /// Makes the shard remember that a member asked to join, so that a late retry cannot bring them back once they have
+    /// left. A permanent refusal is ignored, because the request changes nothing either way.
+    pub(super) async fn remember_join_of_member(
+        &self,
+        user: UserId,
+        group: ConversationId,
+        request: ClientMsgId,
+    ) -> Result<(), RequestError> {
+        if self.core.shard_of(group).level() < Level::ELEVENTH {
+            return Ok(());
+        }
+        // No group has this link, so it admits only a member.
+        let link = Some(LinkId(0));
+        match self.change(GroupChange { link, ..GroupChange::new(group, user, request, vec![user], Vec::new()) }).await
+        {
+            Err(fault) if !fault.retry_after.is_zero() => Err(fault),
+            _ => Ok(()),
+        }
     }
 
     /// Returns the details of a group that the user wants to join. A banned user is told of the ban, even by a group that

@@ -65,7 +65,7 @@ impl Groups {
             (state.member(group, user).is_some_and(MemberRow::is_active), is_good)
         };
         match shard.read_linearizable(standing).await? {
-            (true, _) => return Ok((group, SeqId(0))),
+            (true, _) => return self.remember_join_of_member(user, group, request).await.map(|()| (group, SeqId(0))),
             (false, false) => return Err(Refusal::NoSuchLink.into()),
             (false, true) => {}
         }

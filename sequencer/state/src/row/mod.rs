@@ -56,6 +56,8 @@ pub use member::{Interval, MemberRow, Role};
 pub use message::body::{EditBody, MembershipBody, Reacted, ReactedBody, RecallBody};
 pub use message::changes::{Changed, ChangesRow, Reaction, Reactor, ReactorsRow};
 #[doc(hidden)]
+pub use message::requests::RequestsRow;
+#[doc(hidden)]
 pub use message::seq_page::{PagedSeqs, SeqPage};
 pub use message::signal::{News, SignalBody};
 pub use place_index::{PlaceIndexStage, UserShardsRow};

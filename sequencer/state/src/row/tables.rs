@@ -23,7 +23,7 @@ tables! {
         digest 2, cache 32, parts 256, text true;
     /// An account name that has been reserved or is in use.
     4 => names: Name(name: String) -> NameRow,
-        digest 3, cache 8, parts 256, text false;
+        digest 3, cache 6, parts 256, text false;
     /// One user's side of a 1:1 conversation with another user. It is stored on the shard that holds the first user's
     /// account.
     5 => relations: Relation(user: UserId, peer: UserId) -> RelationRow,
@@ -107,4 +107,8 @@ tables! {
     #[doc(hidden)]
     51 => external_ids: ExternalId(user: UserId) -> ExternalIdRow,
         digest 51, cache 4, parts 256, text true;
+    /// A user's latest requests in a conversation that appended no record.
+    #[doc(hidden)]
+    52 => requests: Requests(conversation: ConversationId, user: UserId) -> RequestsRow,
+        digest 52, cache 2, parts 256, text false;
 }

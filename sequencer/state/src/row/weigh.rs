@@ -2,7 +2,8 @@
 
 use crate::row::{
     BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow,
-    PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, SeqPage, UploadsRow, UserRow, UserShardsRow,
+    PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, RequestsRow, SeqPage, UploadsRow, UserRow,
+    UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -118,6 +119,12 @@ impl Weigh for SeqPage {
 impl Weigh for MediaPage {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.messages[..])
+    }
+}
+
+impl Weigh for RequestsRow {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self.requests[..])
     }
 }
 

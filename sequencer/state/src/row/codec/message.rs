@@ -1,14 +1,15 @@
-//! Encoding of the rows that hold edits and reactions, and of the bodies of edit, reaction, recall and system
-//! notification (signal) records.
+//! Encoding of the rows that hold edits, reactions and requests without a record, and of the bodies of edit, reaction,
+//! recall and system notification (signal) records.
 
 use bytes::{Bytes, BytesMut};
 use logstore::RecordKind;
-use logstore::id::{ClientMsgId, Ordinal, SeqId, UserId};
+use logstore::id::{BodyHash, ClientMsgId, Ordinal, SeqId, UserId};
 
 use super::StateRow;
 use crate::codec::{Field, Fields, Format, ListItem, Malformed, Sink, layout};
 use crate::row::{
-    Changed, ChangesRow, EditBody, News, Reacted, ReactedBody, Reaction, Reactor, ReactorsRow, RecallBody, SignalBody,
+    Changed, ChangesRow, EditBody, News, Reacted, ReactedBody, Reaction, Reactor, ReactorsRow, RecallBody, RequestsRow,
+    SignalBody,
 };
 
 impl StateRow for ChangesRow {
@@ -77,6 +78,23 @@ impl Field for Reactor {
 
 impl ListItem for Reactor {
     const LEN_MIN: usize = 13;
+}
+
+impl StateRow for RequestsRow {
+    fn put(&self, out: &mut BytesMut) {
+        out.list(&self.requests, |out, (id, asked)| {
+            out.u64(*id);
+            out.u64(asked.0);
+        });
+    }
+
+    fn read(f: &mut Fields<'_>) -> Result<RequestsRow, Malformed> {
+        let requests = f.list(16, |f| Ok((f.u64()?, BodyHash(f.u64()?))))?;
+        if requests.len() > RequestsRow::REQUESTS_MAX {
+            return f.expected("a bounded list of requests");
+        }
+        Ok(RequestsRow { requests })
+    }
 }
 
 /// Encodes the body of an edit record.

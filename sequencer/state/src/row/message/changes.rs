@@ -11,6 +11,8 @@
 use logstore::id::{ClientMsgId, ConversationId, LogIndex, SeqId, UserId};
 use skein_model::FIXED_LIMITS;
 
+use super::requests::shorten_request_id;
+
 /// The edit and reaction state of one page of messages with consecutive seq_ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct ChangesRow {
@@ -60,7 +62,7 @@ pub struct Reactor {
     /// user has no reaction left.
     pub reactions: u32,
     /// Shortened request ids, used to recognize retries. They belong to the user's latest reaction changes that
-    /// appended no record, newest first. Unused elements are 0.
+    /// appended no record, newest first. Unused elements are 0. From format level 11, none is added.
     pub recent: [u64; 3],
 }
 
@@ -211,11 +213,6 @@ impl Reactor {
     pub(crate) fn remember_request(&mut self, request: ClientMsgId) {
         self.recent = [shorten_request_id(request), self.recent[0], self.recent[1]];
     }
-}
-
-/// Shortens a request id to 64 bits. That is enough to tell apart the three most recent requests of a user.
-fn shorten_request_id(id: ClientMsgId) -> u64 {
-    ((id.0 >> 64) ^ id.0) as u64
 }
 
 /// The key of the row that holds this user's reactions to a message.

@@ -4,5 +4,6 @@
 pub(super) mod body;
 pub(super) mod changes;
 pub(super) mod key;
+pub(super) mod requests;
 pub(super) mod seq_page;
 pub(super) mod signal;

@@ -38,9 +38,11 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             let users = change.add.iter().chain(&change.remove).chain([&change.actor]).chain(heir);
             keys_of_members(change.group, users, touch);
             keys_of_bans(change.group, &change.add, touch);
+            touch(Key::Requests(change.group, change.actor));
         }
         Command::GroupEdit(edit) => {
             touch(Key::Conversation(edit.group));
+            touch(Key::Requests(edit.group, edit.actor));
             keys_of_members(edit.group, edit.what.users().iter().chain([&edit.actor]).chain(&edit.admins), touch);
             match &edit.what {
                 GroupEdited::Invited(users) => keys_of_bans(edit.group, users, touch),
@@ -53,6 +55,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             touch(Key::Conversation(ban.group));
             keys_of_members(ban.group, ban.users.iter().chain([&ban.actor]), touch);
             keys_of_bans(ban.group, &ban.users, touch);
+            touch(Key::Requests(ban.group, ban.actor));
         }
         Command::MoveCursors(moves) => {
             for step in moves {
@@ -79,6 +82,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::React(react) => {
             keys_of_edit_or_reaction(react.conversation, react.actor, react.seq, touch);
             touch(Key::Reactors(react.conversation, react.seq, ReactorsRow::part_of(react.actor)));
+            touch(Key::Requests(react.conversation, react.actor));
         }
         Command::CountReactions(count) => keys_of_edit_or_reaction(count.conversation, count.actor, count.seq, touch),
         Command::Import(step) => keys_of_import(step, touch),

@@ -206,8 +206,8 @@ fn with_shard_row(mut state: ShardState, row: ShardRow) -> ShardState {
 
 impl ShardState {
     /// Builds the state as it was right after a `Seal` command, from the newest row of every key at that point. See
-    /// [`Rebuild`] to combine the rows of several segments. The dedup window starts empty, so call
-    /// [`ShardState::restore_window`] before applying the first entry.
+    /// [`Rebuild`] to combine the rows of several segments. The dedup window starts empty, so fill it
+    /// before applying the first entry: with ids by [`ShardState::restore_window`], or with filters by `condense_ids`.
     pub fn from_rows<K: AsRef<[u8]>, V: AsRef<[u8]>>(
         shard: ShardId,
         rows: impl IntoIterator<Item = (K, V)>,

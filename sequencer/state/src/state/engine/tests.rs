@@ -1,6 +1,6 @@
 //! Tests of a state that has a row of every kind.
 //!
-//! `pinned_rows.txt` and `DIGEST` are what release 0.3.0 makes of that state. Segments store those bytes, and replicas
+//! `pinned_rows.txt` and `DIGEST` are what a release makes of that state. Segments store those bytes, and replicas
 //! of different releases compare digests. So only a new kind of row may add a line and change `DIGEST`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use logstore::Lifetime;
 use logstore::id::{
-    Bucket, ClientMsgId, ConversationId, HistoryId, LogIndex, MediaId, Ordinal, SeqId, ShardId, TimeMs, UserId,
+    BodyHash, Bucket, ClientMsgId, ConversationId, HistoryId, LogIndex, MediaId, Ordinal, SeqId, ShardId, TimeMs,
+    UserId,
 };
 
 use super::row::Row;
@@ -19,7 +20,9 @@ use crate::row::*;
 use crate::state::{OutboxRow, Rebuild, ShardState, StateSource};
 use crate::{BatchBuilder, Command, Effect, Level, Outcome, Redaction};
 
-const DIGEST: u128 = 0x5ae4_5410_87e8_255b_8f5e_b8ba_3998_5634;
+const DIGEST: u128 = 0xd326_78d1_2efa_e622_5d59_42bd_c9a2_f3c3;
+/// The digest of the same state in release 0.3.0, which lacks the later kinds of row.
+const DIGEST_0_3: u128 = 0x5ae4_5410_87e8_255b_8f5e_b8ba_3998_5634;
 
 const SHARD: ShardId = ShardId(1);
 const NOW: TimeMs = TimeMs(1_800_000_000_000);
@@ -57,6 +60,12 @@ fn the_digest_keeps_its_value_wherever_the_rows_are() {
     assert_eq!(cold_state(&disk).digest_over_sealed().unwrap(), DIGEST, "on disk");
     (state.is_whole, state.below) = (false, disk);
     assert_eq!(state.digest_over_sealed().unwrap(), DIGEST, "both in memory and on disk");
+}
+
+#[test]
+fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
+    let rows = delta(&full_state()).into_iter().filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..))));
+    assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
 }
 
 #[test]
@@ -134,6 +143,7 @@ fn add_message_rows(state: &mut ShardState) {
     let reactors = vec![Reactor { user: ANN, reactions: 1, recent: [9, 0, 0] }];
     state.tables.reactors.insert((GROUP, seq, 7), ReactorsRow { reactors });
     state.tables.seq_pages.insert((GROUP, ANN, 2), SeqPage { since: LogIndex(4), offsets: vec![1, 300] });
+    state.tables.requests.insert((GROUP, ANN), RequestsRow { requests: vec![(9, BodyHash(10))] });
     state.unsealed_recalls.extend([(GROUP, SeqId(34)), (GROUP, seq)]);
     state.tables.media.insert(FILE, MediaRow { owner: ANN, until: NOW, pages: 4, ..MediaRow::default() });
     state.tables.media_pages.insert((FILE, 3), MediaPage { messages: vec![(GROUP, seq)] });

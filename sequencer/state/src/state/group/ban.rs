@@ -31,8 +31,12 @@ impl ShardState {
         self.check_shard_owns_conversation(command.group)?;
         self.check_not_hidden_by_import(command.group)?;
         let key = MessageKey { conversation: command.group, sender: command.actor, id: command.request };
-        if let Some((stored, asked)) = self.dedup.find(&key) {
-            return duplicate_or_conflict(stored, asked, command.hash());
+        let asked = command.hash();
+        if let Some((stored, before)) = self.dedup.find(&key) {
+            return duplicate_or_conflict(stored, before, asked);
+        }
+        if self.is_retry_without_record(&key, asked)? {
+            return Ok(Outcome::Done);
         }
         self.dedup.admit(key.id, self.own.time, command.checked_upto)?;
         let row = self.conversation(command.group).ok_or(Refusal::NoSuchConversation)?;
@@ -44,6 +48,7 @@ impl ShardState {
         }
         let users = self.users_whose_ban_changes(command);
         if users.is_empty() {
+            self.remember_without_record(&key, asked);
             return Ok(Outcome::Done);
         }
         let body = match &command.terms {
@@ -54,7 +59,7 @@ impl ShardState {
                 MembershipBody { actor: command.actor, bans, ..MembershipBody::default() }
             }
         };
-        Ok(Outcome::Sent(self.append_membership_record(&key, command.hash(), &body, offset, out)))
+        Ok(Outcome::Sent(self.append_membership_record(&key, asked, &body, offset, out)))
     }
 
     /// Applies the ranks of a removal: an admin may ban ordinary members and non-members, and the owner and the system

@@ -42,15 +42,33 @@ impl ShardState {
         self.check_shard_owns_conversation(edit.group)?;
         self.check_not_hidden_by_import(edit.group)?;
         let key = MessageKey { conversation: edit.group, sender: edit.actor, id: edit.request };
-        if let Some((stored, asked)) = self.dedup.find(&key) {
-            return duplicate_or_conflict(stored, asked, edit.hash());
+        let asked = edit.hash();
+        if let Some((stored, before)) = self.dedup.find(&key) {
+            return duplicate_or_conflict(stored, before, asked);
+        }
+        if self.is_retry_without_record(&key, asked)? {
+            return Ok(Outcome::Done);
         }
         self.dedup.admit(key.id, self.own.time, edit.checked_upto)?;
         let row = self.conversation(edit.group).ok_or(Refusal::NoSuchConversation)?;
         self.check_id_is_newer_than_trimmed(row, key.id)?;
-        if row.direct.is_some() {
-            return self.edit_direct(&key, edit, offset, out);
+        let edit_conversation = if row.direct.is_some() { Self::edit_direct } else { Self::apply_group_edit };
+        let outcome = edit_conversation(self, &key, edit, offset, out)?;
+        if outcome == Outcome::Done {
+            self.remember_without_record(&key, asked);
         }
+        Ok(outcome)
+    }
+
+    /// Applies an edit that is no retry to a group.
+    fn apply_group_edit(
+        &mut self,
+        key: &MessageKey,
+        edit: &GroupEdit,
+        offset: u32,
+        out: &mut Applied,
+    ) -> Result<Outcome, Refusal> {
+        let row = self.conversation(edit.group).ok_or(Refusal::NoSuchConversation)?;
         let mut before = EditableGroupState::from_row(row).ok_or(Refusal::NoSuchConversation)?;
         self.authorise_edit(edit, &before.settings)?;
         let mut after = self.state_after_edit(edit, before.clone())?;
@@ -68,7 +86,7 @@ impl ShardState {
         self.track_dissolution(edit, out)?;
         let (body, name) = (edit.what.encode(), after.name.clone());
         let asked = Send::hash_of(RecordKind::GROUP_EDITED, &body);
-        let stored = self.append_generated_record(&key, RecordKind::GROUP_EDITED, asked, body, offset, out);
+        let stored = self.append_generated_record(key, RecordKind::GROUP_EDITED, asked, body, offset, out);
         after.settings.reset_confirmations_on_announcement(&edit.what, stored.seq);
         self.store_edited_group(edit, after, out);
         self.send_group_notifications(told, edit.group, &name, out);

@@ -21,6 +21,9 @@ use crate::row::{
 use crate::state::{MEMBERS_MAX, ShardState};
 use crate::{Applied, GroupChange, Level, Outcome, Refusal, Stored};
 
+/// The outcome of a membership change that adds and removes nobody.
+const NO_CHANGE: Outcome = Outcome::Group { seq: SeqId(0), added: Vec::new(), removed: Vec::new() };
+
 impl ShardState {
     #[allow(clippy::too_many_arguments)]
     pub(in crate::state) fn create_group(
@@ -79,6 +82,10 @@ impl ShardState {
         if let Some((stored, body_hash)) = self.dedup.find(&key) {
             return self.retried_change_outcome(change, stored.seq, body_hash);
         }
+        let asked = hash_of_membership_change(&change.add, &change.remove);
+        if self.is_retry_without_record(&key, asked)? {
+            return Ok(NO_CHANGE);
+        }
         self.dedup.admit(key.id, self.own.time, change.checked_upto)?;
         let conversation = self.conversation(change.group).ok_or(Refusal::NoSuchConversation)?;
         self.check_id_is_newer_than_trimmed(conversation, key.id)?;
@@ -94,7 +101,8 @@ impl ShardState {
             return Err(Refusal::LimitReached);
         }
         if added.is_empty() && removed.is_empty() {
-            return Ok(Outcome::Group { seq: SeqId(0), added, removed });
+            self.remember_without_record(&key, asked);
+            return Ok(NO_CHANGE);
         }
         let heir = if removed.contains(&owner) {
             self.validate_successor(change, member_count, &added, &removed)?
@@ -105,7 +113,6 @@ impl ShardState {
         let told = conversation.drop_signals_to_former_inviters(told);
         self.check_outbox_capacity_for_signals(&told)?;
         self.check_room_for_places(&added)?;
-        let asked = hash_of_membership_change(&change.add, &change.remove);
         let owner = heir.unwrap_or_default();
         self.clear_bans(change.group, &added);
         let body = MembershipBody { actor: change.actor, joined: added, left: removed, owner, bans: None };

@@ -86,24 +86,21 @@ impl ShardState {
     ) -> Result<Outcome, Refusal> {
         let React { conversation, actor, request, seq, is_added, .. } = *react;
         let key = MessageKey { conversation, sender: actor, id: request };
-        if let Some(known) = self.retry_outcome(&key, react.hash())? {
+        let asked = react.hash();
+        if let Some(known) = self.retry_outcome(&key, asked)? {
             return Ok(known);
         }
         let row = self.tables.reactors.get(&user_reactions_row_key(conversation, seq, actor));
         let mut reactor =
             row.and_then(|row| row.get(actor)).copied().unwrap_or(Reactor { user: actor, ..Reactor::default() });
-        if reactor.is_recent_request(request) {
+        if reactor.is_recent_request(request) || self.is_retry_without_record(&key, asked)? {
             return Ok(Outcome::Done);
         }
         self.check_edit_or_reaction_allowed(&key, react.checked_upto, seq)?;
         let slots = self.matching_reactions_bitmask(react);
         let own = slots & reactor.reactions;
         if (own != 0) == is_added {
-            // Remember the request id, so that a retry is still recognized after the user has changed their reaction
-            // again.
-            reactor.remember_request(request);
-            self.upsert_user_reactions(conversation, seq, reactor);
-            self.force_next_segment_write();
+            self.store_reactor_without_record(&key, asked, seq, reactor);
             return Ok(Outcome::Done);
         }
         let free = || self.edit_and_reaction_state(conversation, seq).map_or(Some(0), Changed::free_reaction_index);
@@ -111,21 +108,28 @@ impl ShardState {
             set_bit_indexes(if is_added { slots } else { own }).next().or_else(free).ok_or(Refusal::LimitReached)?;
         let toggled = own | 1 << place;
         reactor.reactions ^= toggled;
-        let is_large = self.conversation(conversation).is_some_and(is_large_group);
-        if is_large {
-            reactor.remember_request(request);
-        }
-        self.upsert_user_reactions(conversation, seq, reactor);
         let changed = self.message_changes_mut(conversation, seq);
         set_bit_indexes(toggled).for_each(|slot| changed.count(slot, &react.text, is_added));
         let text = changed.reactions[place].text.clone();
         changed.is_untold = true;
-        if is_large {
-            self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES;
+        if self.conversation(conversation).is_some_and(is_large_group) {
+            self.store_reactor_without_record(&key, asked, seq, reactor);
             return Ok(Outcome::Done);
         }
+        self.upsert_user_reactions(conversation, seq, reactor);
         let change = Reacted { text, is_added };
-        Ok(self.append_reaction_record(&key, seq, Some(change), react.hash(), offset, out))
+        Ok(self.append_reaction_record(&key, seq, Some(change), asked, offset, out))
+    }
+
+    /// Stores a user's reactions after a request that appends no record, and remembers the request. Below format
+    /// level 11, only the user's last three such requests for each message are remembered.
+    fn store_reactor_without_record(&mut self, key: &MessageKey, asked: BodyHash, seq: SeqId, mut reactor: Reactor) {
+        if self.level() < Level::ELEVENTH {
+            reactor.remember_request(key.id);
+            self.force_next_segment_write();
+        }
+        self.remember_without_record(key, asked);
+        self.upsert_user_reactions(key.conversation, seq, reactor);
     }
 
     /// The positions in the message's reaction list that hold this reaction, as a bit set. Below format level 3, two

@@ -8,6 +8,7 @@ mod changes;
 pub(super) mod generated;
 mod paged;
 pub(super) mod removal;
+mod requests;
 pub(super) mod send;
 pub(super) mod signal;
 mod stream;

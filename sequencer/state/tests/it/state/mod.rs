@@ -37,6 +37,7 @@ mod push_tokens;
 mod rebuild;
 mod refusals;
 mod removals;
+mod requests;
 mod rows;
 mod sealed_ids;
 mod sends;

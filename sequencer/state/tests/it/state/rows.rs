@@ -73,6 +73,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         (any_conversation_id(), any_user_id(), any::<u32>()).prop_map(|(id, user, page)| Key::SeqPage(id, user, page)),
         (any_id(), any::<u32>()).prop_map(|(media, page)| Key::MediaPage(MediaId(media), page)),
         any_report_key().prop_map(Key::Reports),
+        (any_conversation_id(), any_user_id()).prop_map(|(conversation, user)| Key::Requests(conversation, user)),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]

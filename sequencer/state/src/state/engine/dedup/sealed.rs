@@ -30,7 +30,7 @@ pub struct SealedIdsBuilder {
     newest: TimeMs,
 }
 
-/// What memory keeps of the message ids of one generation.
+/// The in-memory summary of one generation's message ids.
 #[derive(Clone, Debug)]
 pub struct SealedIds {
     filter: Arc<IdFilter>,
