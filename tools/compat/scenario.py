@@ -4,6 +4,8 @@ Each round has its own users, so the answers about one round do not depend on la
 """
 
 import json
+import time
+import uuid
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -57,6 +59,7 @@ class Round:
         self.paged_recalls()
         self.plain_import()
         self.streams()
+        self.requests_without_records()
         # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
         if self.number == 2:
             self.paged_hidden_records()
@@ -448,6 +451,15 @@ class Round:
             self.skein.admin("shard", "seal", "--all")
         self.call("writer", "message.stream_finish", conversation=direct, seq_id=seq_id, text="a streamed answer")
         self.check_history("ann", direct)
+
+    def requests_without_records(self) -> None:
+        """Level 11. The check retries an addition that changed nothing, after the member was removed."""
+        group = self.group("Retried", "ben")
+        members = {"conversation": group, "users": [self.ids["ben"]]}
+        request_id = str(uuid.UUID(f"{time.time_ns() // 1_000_000:012x}70008000000000000001"))
+        self.call("ann", "group.add", **members, request_id=request_id)
+        self.call("ann", "group.kick", **members)
+        self.check("ann", "group.add", {**members, "request_id": request_id})
 
     def avatars(self) -> None:
         group, picture = self.group("Pictured", "ben"), self.scratch / "avatar.png"

@@ -107,6 +107,19 @@ fn a_cluster_of_level_10_finishes_its_split_and_gives_the_same_answers() {
     assert_split_fixture_opens("v10-full");
 }
 
+/// This fixture has only `requests_without_records` of each round. The first two are sealed, and the third is not.
+#[test]
+fn a_node_of_level_11_recognizes_retries_of_requests_that_changed_nothing() {
+    let (fixture, mut env) = (unpack("v11-requests", "node"), unstarted_node());
+    env.data_at(&fixture.path().join("data"));
+    env.admin(&["log", "verify", "--deep"]);
+    env.start();
+    let checks = json_lines(&std::fs::read_to_string(fixture.path().join("answers.jsonl")).unwrap());
+    assert_eq!(checks.len() as u64, WRITE_ROUNDS_TOTAL);
+    assert_responses(&env, &checks);
+    assert_exports(&env, &fixture.path().join("data.jsonl"));
+}
+
 fn assert_split_fixture_opens(name: &str) {
     let fixture = unpack(name, "placed");
     let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);
@@ -190,7 +203,9 @@ const FIXTURE_LAYOUTS: [&str; 2] = ["node", "cluster"];
 const WRITE_ROUNDS_IN_BACKUPS: u64 = 2;
 const WRITE_ROUNDS_TOTAL: u64 = 3;
 /// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
-const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 4] = ["account.sessions", "device.list", "media.get", "bot.list"];
+/// Nor do they hold the requests that changed nothing.
+const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 5] =
+    ["account.sessions", "device.list", "media.get", "bot.list", "group.add"];
 
 /// Unpacks the `node`, `cluster` or `placed` archive of a fixture into a temporary directory.
 pub fn unpack(name: &str, layout: &str) -> TempDir {
@@ -343,9 +358,13 @@ fn assert_recorded_responses(env: &TestNode, fixture: &Path, rounds: u64, skippe
         checks.retain(|check| check["until_ms"].is_null() && check["operation"] != "device.list");
     }
     assert!(checks.len() > 30, "{} checks", checks.len());
+    assert_responses(env, &checks);
+}
+
+fn assert_responses(env: &TestNode, checks: &[Value]) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (admin, mut connections) = (runtime.block_on(env.connect_as_admin()), HashMap::new());
-    for check in &checks {
+    for check in checks {
         let (user, operation) = (check["user"].as_str(), check["operation"].as_str().unwrap());
         let answer = if user.is_none() && !operation.ends_with(".login") {
             runtime.block_on(call(&admin, operation, &check["request"]))
