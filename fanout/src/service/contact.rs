@@ -7,9 +7,10 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, LogIndex, SeqId, TimeMs, UserId};
-use sequencer::state::{AccountStatus, Contact, Friendship, Profile, StateView, WhoMayWrite, WhoSees};
+use sequencer::state::{
+    AccountStatus, Contact, Friendship, News, Profile, SignalBody, StateView, WhoMayWrite, WhoSees,
+};
 use sequencer::{Command, ContactChange, FriendStep, MessageName, Outcome, People};
 use skein_model::FIXED_LIMITS;
 pub use skein_model::{ContactView, WantedContacts};
@@ -276,7 +277,9 @@ impl Relations {
         let texts = [(TextField::SignalName, name.as_bytes()), (TextField::SignalContent, &content[..])];
         if let Err(fault) = self.core.check_texts(from, Some(ConversationId::direct(from, to)), &texts).await {
             let sent = MessageName { conversation: ConversationId::system(to), sender: from, id: request };
-            return self.core.original_seq_id_if_retry(sent, RecordKind::SIGNAL, fault).await;
+            let body = SignalBody { news: News::Custom, from, id: request, about: UserId(0), text: name, content };
+            let (kind, .., asked) = body.header_fields(&body.encode());
+            return self.core.original_seq_id_if_retry(sent, kind, async |_| Ok(Some(asked)), fault).await;
         }
         let signal = Command::People(Box::new(People::Signal { to, from, request, name, content }));
         match self.core.execute(self.core.home_shard_of(to), signal).await? {

@@ -47,6 +47,7 @@ mod name;
 pub(crate) mod push;
 mod rate_limit;
 mod recovery;
+mod retry;
 #[doc(hidden)]
 pub mod rules;
 mod search;

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::service::HistoryQuery;
-use fanout::{Code, Limits};
-use logstore::id::SeqId;
+use fanout::{Code, Extras, Limits};
+use logstore::id::{ClientMsgId, SeqId};
+use prost::Message;
+use sequencer::Level;
 
 use crate::world::{World, id_now};
 
@@ -27,6 +29,9 @@ async fn a_retry_of_an_accepted_change_succeeds_after_the_deadline_or_the_messag
     let again = async || {
         assert_eq!(messages.edit(ann, message, edit, edit_content("first")).await, Ok(edited));
         assert_eq!(messages.react(ben, message, reaction, "👍", true).await, Ok(reacted));
+        let other_edit = messages.edit(ann, message, edit, edit_content("other")).await;
+        let other_reaction = messages.react(ben, message, reaction, "👎", true).await;
+        assert_eq!([other_edit, other_reaction].map(|it| it.unwrap_err().code), [Code::IdempotencyConflict; 2]);
     };
     world.later(Duration::from_secs(61)).await;
     world.say(ben, group, "time goes by").await;
@@ -36,6 +41,25 @@ async fn a_retry_of_an_accepted_change_succeeds_after_the_deadline_or_the_messag
     assert_eq!(messages.react(ben, message, id_now(), "👍", true).await.unwrap_err().code, Code::BadRange);
     assert_eq!(messages.edit(ann, message, reaction, edit_content("1st")).await.unwrap_err().code, Code::BadRange);
     again().await;
+    world.services.removals.trim(group, reacted.next()).await.unwrap();
+    assert_eq!(messages.edit(ann, message, edit, edit_content("first")).await, Ok(edited));
+    let forgotten = ClientMsgId(edit.0 - (1000 << 80));
+    assert_eq!(messages.edit(ann, message, forgotten, edit_content("first")).await.unwrap_err().code, Code::Expired);
+    assert_eq!(messages.edit(ann, message, id_now(), edit_content("first")).await.unwrap_err().code, Code::BadRange);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_edit_succeeds_after_a_recall_has_removed_the_data_that_it_kept() {
+    let world = World::new().await;
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let group = world.group(ann, &[ben]).await;
+    let (messages, message, edit) = (&world.services.messages, (group, world.say(ann, group, "a").await), id_now());
+    let extras = Extras { extra: "data".into(), ..Extras::default() }.encode_to_vec();
+    messages.edit(ann, message, id_now(), (extras.into(), "b".into())).await.unwrap();
+    let edited = messages.edit(ann, message, edit, edit_content("c")).await.unwrap();
+    world.services.removals.recall(ann, group, message.1, id_now()).await.unwrap();
+    assert_eq!(messages.edit(ann, message, edit, edit_content("c")).await, Ok(edited));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,10 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
-use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{Ban, MembersAfter, MembershipBody, Role, SYSTEM_USER, StateView};
-use sequencer::{BanTerms, Command, GroupBan, Level, MessageName, Outcome};
+use sequencer::{BanTerms, Command, GroupBan, Level, Outcome};
 
 use super::{Groups, PAGE_MEMBERS_DEFAULT, PAGE_MEMBERS_MAX, check_is_group_id, member_count_of};
 use crate::exact_number::clamp_time;
@@ -49,14 +48,13 @@ impl Groups {
         self.check_ban_request(group, &users, request)?;
         self.core.check_user_rate(&self.core.additions, actor, "too many bans").await?;
         self.check_accounts_exist(&users).await?;
-        if let Err(fault) = self.check_terms(actor, group, &terms).await {
-            let change = MessageName { conversation: group, sender: actor, id: request };
-            let seq = self.core.original_seq_id_if_retry(change, RecordKind::MEMBERSHIP, fault.clone()).await?;
-            let changed = self.users_of_ban_record(group, seq).await?;
-            return if changed.is_empty() { Err(fault) } else { Ok((seq, changed)) };
-        }
+        let checked = self.check_terms(actor, group, &terms).await;
         let terms = Some(BanTerms { until: clamp_time(terms.until), ..terms });
-        self.propose_ban(GroupBan { group, actor, request, checked_upto: 0, users, terms }).await
+        let ban = GroupBan { group, actor, request, checked_upto: 0, users, terms };
+        let Err(fault) = checked else { return self.propose_ban(ban).await };
+        let seq = self.core.original_seq_id_of_command(group, &Command::GroupBan(Box::new(ban)), fault.clone()).await?;
+        let changed = self.users_of_ban_record(group, seq).await?;
+        if changed.is_empty() { Err(fault) } else { Ok((seq, changed)) }
     }
 
     /// Lifts bans. Returns the record's seq_id and the users who were banned, or 0 and an empty list if none was.

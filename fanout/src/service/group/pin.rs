@@ -1,9 +1,8 @@
 //! Pinned messages, in groups and in 1:1 conversations.
 
-use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, SeqId, TimeMs, UserId};
 use sequencer::state::{ConversationRow, MemberRow, Pin, StateView};
-use sequencer::{Command, GroupEdit, GroupEdited, MessageName};
+use sequencer::{Command, GroupEdit, GroupEdited};
 
 use crate::RequestError;
 use crate::service::{Messages, check_request_id, no_such_conversation, not_member_error, parse_conversation_id};
@@ -25,13 +24,11 @@ impl Messages {
         }
         // Check that the message exists only when pinning it. A message can be unpinned even if it is no longer
         // readable.
-        if is_pinned && let Err(fault) = self.read_visible_message(user, conversation, seq).await {
-            let change = MessageName { conversation, sender: user, id: request };
-            return self.core.original_seq_id_if_retry(change, RecordKind::GROUP_EDITED, fault).await;
-        }
+        let checked =
+            if is_pinned { self.read_visible_message(user, conversation, seq).await.map(drop) } else { Ok(()) };
         let what = GroupEdited::Pinned { seq, is_pinned };
         let edit = GroupEdit { group: conversation, actor: user, request, checked_upto: 0, what, admins: Vec::new() };
-        self.change(conversation, Command::GroupEdit(Box::new(edit))).await
+        self.change_if(checked, conversation, Command::GroupEdit(Box::new(edit))).await
     }
 
     /// Lists the pinned messages that a current member can see, in message order.

@@ -1,9 +1,8 @@
 //! Reading and changing a group's settings.
 
-use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{GroupSettings, InGroup, MEMBERS_MAX, Role, SYSTEM_USER, StateView};
-use sequencer::{Command, GroupEdit, GroupEdited, GroupSet, Joining, MessageName, Outcome};
+use sequencer::{Command, GroupEdit, GroupEdited, GroupSet, Joining, Outcome};
 
 use super::pin::visible_pins;
 use super::{Groups, check_is_group_id, check_request_id};
@@ -46,10 +45,7 @@ impl Groups {
         check_request_id(request)?;
         check_is_group_id(group)?;
         self.check_edit(actor, &what).await?;
-        if let Err(fault) = self.core.check_texts(actor, Some(group), &texts_of(&what)).await {
-            let change = MessageName { conversation: group, sender: actor, id: request };
-            return self.core.original_seq_id_if_retry(change, RecordKind::GROUP_EDITED, fault).await;
-        }
+        let checked = self.core.check_texts(actor, Some(group), &texts_of(&what)).await;
         if let GroupEdited::Muted { until, .. } | GroupEdited::Linked { until, .. } = &mut what {
             *until = clamp_time(*until);
         }
@@ -57,6 +53,9 @@ impl Groups {
         let mutes = matches!(what, GroupEdited::Muted { .. });
         let new_avatar = if let GroupEdited::Set(set) = &what { set.avatar.clone() } else { None };
         let edit = GroupEdit { group, actor, request, checked_upto: 0, what, admins: Vec::new() };
+        if let Err(fault) = checked {
+            return self.core.original_seq_id_of_command(group, &Command::GroupEdit(Box::new(edit)), fault).await;
+        }
         match new_avatar {
             Some(text) => avatar::set_avatar(&self.core, actor, group, &text, self.propose_edit(edit)).await,
             None if invites => self.propose_invitation_or_join_request(edit).await,

@@ -1,11 +1,11 @@
 //! Edits and reactions, and queries for a message's versions and reactions.
 
 use bytes::Bytes;
-use logstore::RecordKind;
-use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
+use logstore::id::{BodyHash, ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
+use logstore::{BodyPlace, RecordKind};
 use prost::Message;
 use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
-use sequencer::{Command, Edit, MessageName, Outcome, React, Record};
+use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Send};
 use skein_model::FIXED_LIMITS;
 use unicode_normalization::UnicodeNormalization;
 
@@ -18,8 +18,7 @@ use crate::service::account::unexpected_outcome_error;
 use crate::service::name::normalize_reaction;
 use crate::service::text_check::TextField;
 use crate::service::{
-    Messages, Outgoing, ServiceContext, check_message, check_request_id, is_uuid_v7, no_such_conversation,
-    parse_conversation_id,
+    Messages, Outgoing, check_message, check_request_id, is_uuid_v7, no_such_conversation, parse_conversation_id,
 };
 use crate::{Code, Extras, RequestError, extras};
 
@@ -74,31 +73,63 @@ impl Messages {
         let name = MessageName { conversation, sender: user, id: request };
         let (message, until) = match self.read_editable_message_and_deadline(user, conversation, seq).await {
             Ok(message) => message,
-            Err(fault) => return self.core.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await,
+            Err(fault) => {
+                let asked = async |first| self.hash_of_retried_edit((name, first), seq, new, keeps_extra).await;
+                return self.core.original_seq_id_if_retry(name, RecordKind::EDIT, asked, fault).await;
+            }
         };
-        let (mut said, content) = new;
-        if keeps_extra && Extras::decode(&said[..]).is_ok_and(|new| new.extra.is_empty()) {
-            let kept = Extras { extra: self.extra_to_keep(&message, name).await?, ..Extras::default() };
-            // Concatenating two protobuf encodings merges them.
-            said = [&said[..], &kept.encode_to_vec()].concat().into();
-        }
-        let plain = message.head.kind.plain();
-        let (kind, body) = match said.is_empty() {
-            true => (plain, content),
-            false => (plain.with_extras(), extras::join(&said, &content)),
-        };
-        let as_sent = Outgoing { conversation, client_msg_id: request, kind, body, epoch: 0, n: 0 };
+        let as_sent = self.new_version(&message, name, new, keeps_extra).await?;
         if let Some(fault) = check_message(&self.core.limits, user, &as_sent) {
             return Err(fault);
         }
         check_edit_adds_no_media(&message, &as_sent)?;
         self.sender.check_rate(conversation).await?;
-        if let Err(fault) = self.sender.check_edit(user, seq, &as_sent).await {
-            return self.core.original_seq_id_if_retry(name, RecordKind::EDIT, fault).await;
+        let checked = self.sender.check_edit(user, seq, &as_sent).await;
+        let Outgoing { kind, body: content, .. } = as_sent;
+        let edit = Edit { conversation, actor: user, request, checked_upto: 0, until, seq, kind, content };
+        self.change_if(checked, conversation, Command::Edit(Box::new(edit))).await
+    }
+
+    /// Builds the version of a message that an edit asks for.
+    async fn new_version(
+        &self,
+        original: &Record,
+        edit: MessageName,
+        (mut said, content): (Bytes, Bytes),
+        keeps_extra: bool,
+    ) -> Result<Outgoing, RequestError> {
+        if keeps_extra && Extras::decode(&said[..]).is_ok_and(|new| new.extra.is_empty()) {
+            let kept = Extras { extra: self.extra_to_keep(original, edit).await?, ..Extras::default() };
+            // Concatenating two protobuf encodings merges them.
+            said = [&said[..], &kept.encode_to_vec()].concat().into();
         }
-        let (actor, content) = (user, as_sent.body);
-        let edit = Edit { conversation, actor, request, checked_upto: 0, until, seq, kind, content };
-        self.change(conversation, Command::Edit(Box::new(edit))).await
+        let plain = original.head.kind.plain();
+        let (kind, body) = match said.is_empty() {
+            true => (plain, content),
+            false => (plain.with_extras(), extras::join(&said, &content)),
+        };
+        Ok(Outgoing { conversation: edit.conversation, client_msg_id: edit.id, kind, body, epoch: 0, n: 0 })
+    }
+
+    /// The hash that the record `first` has if this edit repeats it. `None` if that cannot be known, because the hash
+    /// may cover application-defined data that was removed with the message.
+    async fn hash_of_retried_edit(
+        &self,
+        (edit, first): (MessageName, SeqId),
+        seq: SeqId,
+        new: (Bytes, Bytes),
+        keeps_extra: bool,
+    ) -> Result<Option<BodyHash>, RequestError> {
+        let (conversation, shard) = (edit.conversation, self.core.shard_of(edit.conversation));
+        let Some(original) = shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop() else { return Ok(None) };
+        if keeps_extra && original.head.body == BodyPlace::Removed {
+            let edits = shard.look(|state| visible_edit_seq_ids(state, conversation, seq, edit.sender)).await?;
+            if original.head.kind.has_extras() || edits.first() != Some(&first) {
+                return Ok(None);
+            }
+        }
+        let Outgoing { kind, body, .. } = self.new_version(&original, edit, new, keeps_extra).await?;
+        Ok(Some(Send::hash_of(RecordKind::EDIT, &EditBody { seq, kind, content: &body }.encode())))
     }
 
     /// Adds or removes a reaction. Returns the seq_id of the resulting record, or 0 if nothing changed or the group is
@@ -113,17 +144,16 @@ impl Messages {
     ) -> Result<SeqId, RequestError> {
         let text = normalize_reaction(text, &self.core.limits)?;
         check_request_id(request)?;
-        let change = MessageName { conversation, sender: user, id: request };
-        if let Err(fault) = self.read_visible_message(user, conversation, seq).await {
-            return self.core.original_seq_id_if_retry(change, RecordKind::REACTED, fault).await;
+        let mut checked = self.read_visible_message(user, conversation, seq).await.map(drop);
+        if checked.is_ok() {
+            self.sender.check_rate(conversation).await?;
         }
-        self.sender.check_rate(conversation).await?;
-        let texts = [(TextField::MessageReaction, text.as_bytes())];
-        if is_added && let Err(fault) = self.core.check_texts(user, Some(conversation), &texts).await {
-            return self.core.original_seq_id_if_retry(change, RecordKind::REACTED, fault).await;
+        if checked.is_ok() && is_added {
+            let texts = [(TextField::MessageReaction, text.as_bytes())];
+            checked = self.core.check_texts(user, Some(conversation), &texts).await;
         }
         let react = React { conversation, actor: user, request, checked_upto: 0, seq, text, is_added };
-        let told = self.change(conversation, Command::React(Box::new(react))).await?;
+        let told = self.change_if(checked, conversation, Command::React(Box::new(react))).await?;
         // No read barrier is needed, because a read through a shard's handle includes the commands executed through it.
         let shard = self.core.shard_of(conversation);
         if told == SeqId(0) && shard.look(|state| has_unpublished_reactions(state, conversation, seq)).await? {
@@ -277,6 +307,19 @@ impl Messages {
         Ok(if end == TimeMs(0) { until } else { until.min(end) })
     }
 
+    /// Proposes a change that has passed its checks. One that has failed them succeeds only as a retry.
+    pub(in crate::service) async fn change_if(
+        &self,
+        checked: Result<(), RequestError>,
+        conversation: ConversationId,
+        change: Command,
+    ) -> Result<SeqId, RequestError> {
+        match checked {
+            Ok(()) => self.change(conversation, change).await,
+            Err(fault) => self.core.original_seq_id_of_command(conversation, &change, fault).await,
+        }
+    }
+
     pub(in crate::service) async fn change(
         &self,
         conversation: ConversationId,
@@ -304,33 +347,13 @@ impl Messages {
     }
 }
 
-impl ServiceContext {
-    /// Checks whether a request that failed with `fault` is a retry of a change that was already accepted. If so,
-    /// returns the seq_id of that change's record, whatever has happened to the message since. Otherwise returns
-    /// `fault`.
-    pub(in crate::service) async fn original_seq_id_if_retry(
-        &self,
-        change: MessageName,
-        kind: RecordKind,
-        fault: RequestError,
-    ) -> Result<SeqId, RequestError> {
-        if !fault.retry_after.is_zero() || !is_uuid_v7(change.id) {
-            return Err(fault);
-        }
-        let (conversation, shard) = (change.conversation, self.shard_of(change.conversation));
-        let Some(place) = shard.place_of(change).await? else { return Err(fault) };
-        let record = shard.history(conversation, place, place, 1, usize::MAX).await?.pop();
-        record.filter(|record| record.head.kind.plain() == kind).map(|_| place).ok_or(fault)
-    }
-}
-
 /// Checks that a record is a user message and has not been removed.
 pub(in crate::service) fn as_message(record: Record) -> Result<Record, RequestError> {
     match record.head {
         head if !(RecordKind::TEXT..=RecordKind::MERGED).contains(&head.kind.plain()) => {
             Err(RequestError::new(Code::NotAllowed, "that record is not a message"))
         }
-        head if head.body == logstore::BodyPlace::Removed => Err(no_such_message(head.seq)),
+        head if head.body == BodyPlace::Removed => Err(no_such_message(head.seq)),
         _ => Ok(record),
     }
 }

@@ -46,7 +46,7 @@ impl Messages {
             Ok(stored) => Ok(stored.seq),
             // Check whether this is a retry of a forward that already succeeded. A retry can fail if the source
             // messages have changed since the first attempt.
-            Err(fault) => self.core.original_seq_id_if_retry(name, RecordKind::MERGED, fault).await,
+            Err(fault) => self.core.original_seq_id_if_retry(name, RecordKind::MERGED, async |_| Ok(None), fault).await,
         }
     }
 
