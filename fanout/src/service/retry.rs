@@ -11,6 +11,9 @@ use sequencer::{Command, MessageName, Refusal};
 use crate::service::{ServiceContext, is_uuid_v7};
 use crate::{Code, RequestError};
 
+/// The dedup window holds every id for at least this long.
+const REMEMBERED_MS: u64 = 2 * 60 * 1000;
+
 impl ServiceContext {
     /// Like [`ServiceContext::original_seq_id_if_retry`], for a command that appends a record.
     pub(super) async fn original_seq_id_of_command(
@@ -40,7 +43,8 @@ impl ServiceContext {
         }
         let (conversation, shard) = (change.conversation, self.shard_of(change.conversation));
         let Some(first) = shard.place_of(change).await? else {
-            let is_expired = fault.code == Code::BadRange && shard.look(|state| precedes_trim(state, change)).await?;
+            let is_expired =
+                fault.code == Code::BadRange && shard.look(|state| may_be_forgotten(state, change)).await?;
             return Err(if is_expired { Refusal::Expired.into() } else { fault });
         };
         let Some(record) = shard.history(conversation, first, first, 1, usize::MAX).await?.pop() else {
@@ -56,8 +60,9 @@ impl ServiceContext {
     }
 }
 
-/// Whether the id was made before the last trimmed record, so that its own record may be gone.
-fn precedes_trim(state: &StateView<'_>, change: MessageName) -> bool {
+/// Whether the id may have left the dedup window, and its record may have been trimmed.
+fn may_be_forgotten(state: &StateView<'_>, change: MessageName) -> bool {
     let made_ms = (change.id.0 >> 80) as u64;
-    state.conversation(change.conversation).is_some_and(|row| made_ms < row.floor().time.0)
+    made_ms + REMEMBERED_MS < state.time().0
+        && state.conversation(change.conversation).is_some_and(|row| made_ms < row.floor().time.0)
 }

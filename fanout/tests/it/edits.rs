@@ -31,7 +31,9 @@ async fn a_retry_of_an_accepted_change_succeeds_after_the_deadline_or_the_messag
         assert_eq!(messages.react(ben, message, reaction, "👍", true).await, Ok(reacted));
         let other_edit = messages.edit(ann, message, edit, edit_content("other")).await;
         let other_reaction = messages.react(ben, message, reaction, "👎", true).await;
-        assert_eq!([other_edit, other_reaction].map(|it| it.unwrap_err().code), [Code::IdempotencyConflict; 2]);
+        let other_message = messages.edit(ann, (group, SeqId(99)), edit, edit_content("first")).await;
+        let codes = [other_edit, other_reaction, other_message].map(|it| it.unwrap_err().code);
+        assert_eq!(codes, [Code::IdempotencyConflict; 3]);
     };
     world.later(Duration::from_secs(61)).await;
     world.say(ben, group, "time goes by").await;
@@ -43,8 +45,10 @@ async fn a_retry_of_an_accepted_change_succeeds_after_the_deadline_or_the_messag
     again().await;
     world.services.removals.trim(group, reacted.next()).await.unwrap();
     assert_eq!(messages.edit(ann, message, edit, edit_content("first")).await, Ok(edited));
-    let forgotten = ClientMsgId(edit.0 - (1000 << 80));
-    assert_eq!(messages.edit(ann, message, forgotten, edit_content("first")).await.unwrap_err().code, Code::Expired);
+    for (age_ms, code) in [(1000_u128, Code::BadRange), (600_000, Code::Expired)] {
+        let unknown = ClientMsgId(edit.0 - (age_ms << 80));
+        assert_eq!(messages.edit(ann, message, unknown, edit_content("first")).await.unwrap_err().code, code);
+    }
     assert_eq!(messages.edit(ann, message, id_now(), edit_content("first")).await.unwrap_err().code, Code::BadRange);
 }
 

@@ -53,6 +53,9 @@ async fn a_late_retry_of_a_members_addition_or_join_does_not_bring_them_back() {
     attempt().await;
     groups.leave(ben, group, id_now()).await.unwrap();
     attempt().await;
+    let by_approval = GroupSet { joining: Some(Joining::Requested), ..GroupSet::default() };
+    groups.edit(ann, group, GroupEdited::Set(by_approval), id_now()).await.unwrap();
+    assert_eq!(groups.join(ben, group, join).await, Ok((SeqId(0), false)));
     assert_eq!(groups.members(ann, group, None, None, 0).await.unwrap().member_count, 1);
 }
 

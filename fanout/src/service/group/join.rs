@@ -5,7 +5,7 @@
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{MemberRow, Pending, Role, SYSTEM_USER, StateView};
-use sequencer::{GroupChange, GroupEdit, GroupEdited, Level, LinkId};
+use sequencer::{GroupChange, GroupEdit, GroupEdited, Level, LinkId, MessageName};
 
 use super::ban::check_not_banned;
 use super::settings::{GroupInfo, info};
@@ -29,6 +29,24 @@ impl Groups {
         request: ClientMsgId,
     ) -> Result<(SeqId, bool), RequestError> {
         check_request_id(request)?;
+        let fault = match self.join_or_ask(user, group, request).await {
+            Err(fault) if fault.code == Code::IdempotencyConflict => fault,
+            answer => return answer,
+        };
+        // The command depends on the user's standing, so a retry may differ from a first attempt that changed nothing.
+        let attempt = MessageName { conversation: group, sender: user, id: request };
+        match self.core.shard_of(group).place_of(attempt).await? {
+            None => Ok((SeqId(0), false)),
+            Some(_) => Err(fault),
+        }
+    }
+
+    async fn join_or_ask(
+        &self,
+        user: UserId,
+        group: ConversationId,
+        request: ClientMsgId,
+    ) -> Result<(SeqId, bool), RequestError> {
         let known = self.info_for_joining(user, group).await?;
         if known.role.is_some() {
             return self.remember_join_of_member(user, group, request).await.map(|()| (SeqId(0), true));
@@ -37,7 +55,9 @@ impl Groups {
             return match self.add_consenting_members(user, group, vec![user], request).await {
                 // Another of the user's devices joined first. `NotAllowed` proves that the user is now a member,
                 // because a non-member would get `NotMember`.
-                Err(fault) if fault.code == Code::NotAllowed => Ok((SeqId(0), true)),
+                Err(fault) if fault.code == Code::NotAllowed => {
+                    self.remember_join_of_member(user, group, request).await.map(|()| (SeqId(0), true))
+                }
                 answer => answer.map(|(seq, joined)| (seq, seq == SeqId(0) || joined == [user])),
             };
         }

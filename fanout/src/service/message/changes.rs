@@ -5,7 +5,7 @@ use logstore::id::{BodyHash, ClientMsgId, ConversationId, SeqId, TimeMs, UserId}
 use logstore::{BodyPlace, RecordKind};
 use prost::Message;
 use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
-use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Send};
+use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Refusal, Send};
 use skein_model::FIXED_LIMITS;
 use unicode_normalization::UnicodeNormalization;
 
@@ -121,12 +121,18 @@ impl Messages {
         keeps_extra: bool,
     ) -> Result<Option<BodyHash>, RequestError> {
         let (conversation, shard) = (edit.conversation, self.core.shard_of(edit.conversation));
+        let edits_unless_trimmed = |state: &StateView<'_>| {
+            let edits = stored_edits_and_reactions(state, conversation, seq).map(|changed| changed.edits.clone());
+            (state.conversation(conversation)?.floor().before <= seq).then(|| edits.unwrap_or_default())
+        };
+        let Some(edits) = shard.look(edits_unless_trimmed).await? else { return Ok(None) };
+        if !edits.contains(&first) {
+            return Err(Refusal::IdempotencyConflict.into());
+        }
         let Some(original) = shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop() else { return Ok(None) };
-        if keeps_extra && original.head.body == BodyPlace::Removed {
-            let edits = shard.look(|state| visible_edit_seq_ids(state, conversation, seq, edit.sender)).await?;
-            if original.head.kind.has_extras() || edits.first() != Some(&first) {
-                return Ok(None);
-            }
+        let may_have_kept_extra = keeps_extra && (original.head.kind.has_extras() || edits[0] != first);
+        if may_have_kept_extra && original.head.body == BodyPlace::Removed {
+            return Ok(None);
         }
         let Outgoing { kind, body, .. } = self.new_version(&original, edit, new, keeps_extra).await?;
         Ok(Some(Send::hash_of(RecordKind::EDIT, &EditBody { seq, kind, content: &body }.encode())))
