@@ -123,14 +123,14 @@ CASES = {
             "One node, single messages",
             Load(nodes=1, connections=50),
             ONE_NODE,
-            (Comparison(ACKED, target=1.2), Comparison(DELIVERED)),
+            (Comparison(ACKED, target=1.3), Comparison(DELIVERED)),
         ),
         Case(
             "one-many",
             "One node, 5,000 connections, 5,000 messages/s",
             Load(nodes=1, connections=5000, rate=5000),
             ONE_NODE,
-            (Comparison(P50, target=2), Comparison(P99)),
+            (Comparison(P50, target=1.5), Comparison(P99)),
         ),
         Case(
             "one-capacity",
@@ -144,14 +144,14 @@ CASES = {
             "Three nodes, batches of 64",
             Load(nodes=3, connections=24, batch=64),
             THREE_NODES,
-            (Comparison(ACKED, target=3), Comparison(DELIVERED)),
+            (Comparison(ACKED, target=2.5), Comparison(DELIVERED)),
         ),
         Case(
             "three-paced",
             "Three nodes, 10,000 single messages/s",
             Load(nodes=3, connections=24, rate=10_000),
             THREE_NODES,
-            (Comparison(P50, target=1), Comparison(P99, target=1)),
+            (Comparison(P50, target=0.5), Comparison(P99, target=0.5)),
         ),
         Case(
             "three-light",
@@ -172,7 +172,7 @@ CASES = {
             "Three nodes, highest rate of single messages",
             Load(nodes=3, connections=24),
             THREE_NODES,
-            (Comparison(CAPACITY),),
+            (Comparison(CAPACITY, target=2),),
         ),
         Case(
             "shard-cost",

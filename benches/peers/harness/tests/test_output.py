@@ -29,7 +29,7 @@ class TableTest(unittest.TestCase):
     def test_a_row_has_the_medians_the_ratio_and_the_target(self) -> None:
         self.assertIn(
             "| `one-single` | acknowledged messages/s | 3 | 2,000 | 1,000 (Redis, fsync) | 2 × (1 to 4) "
-            "| at least 1.2 ×: met |",
+            "| at least 1.3 ×: met |",
             table.render(results_of("one-single", (1000, 1000), (2000, 1000), (4000, 1000))),
         )
 
@@ -50,7 +50,7 @@ class TableTest(unittest.TestCase):
 
     def test_a_failure_is_listed_with_its_cause(self) -> None:
         markdown = table.render(results_of("one-single", (777, 100), ("lost 3", 100)))
-        self.assertIn("| failed | 100 (Redis, fsync) | no ratio | at least 1.2 ×: not measured |", markdown)
+        self.assertIn("| failed | 100 (Redis, fsync) | no ratio | at least 1.3 ×: not measured |", markdown)
         self.assertIn("- `one-single`, round 2, `skein`: lost 3", markdown)
         self.assertNotIn("777", markdown)
 

@@ -31,8 +31,8 @@ class PairingTest(unittest.TestCase):
 
 class TargetTest(unittest.TestCase):
     def test_a_throughput_target_is_a_minimum(self) -> None:
-        self.assertIs(summarize(results_of("one-single", (120, 100)))[0].is_target_met(), True)
-        self.assertIs(summarize(results_of("one-single", (119, 100)))[0].is_target_met(), False)
+        self.assertIs(summarize(results_of("one-single", (130, 100)))[0].is_target_met(), True)
+        self.assertIs(summarize(results_of("one-single", (129, 100)))[0].is_target_met(), False)
 
     def test_a_cost_target_is_a_maximum(self) -> None:
         self.assertIs(summarize(results_of("shard-cost", (13, 10)))[0].is_target_met(), True)
