@@ -55,8 +55,32 @@ async fn a_late_retry_of_a_members_addition_or_join_does_not_bring_them_back() {
     attempt().await;
     let by_approval = GroupSet { joining: Some(Joining::Requested), ..GroupSet::default() };
     groups.edit(ann, group, GroupEdited::Set(by_approval), id_now()).await.unwrap();
-    assert_eq!(groups.join(ben, group, join).await, Ok((SeqId(0), false)));
+    assert_eq!(groups.join(ben, group, join).await, Ok((SeqId(0), true)));
     assert_eq!(groups.members(ann, group, None, None, 0).await.unwrap().member_count, 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retried_join_gets_its_first_answer_after_the_way_to_join_has_changed() {
+    let world = World::new().await;
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let groups = &world.services.groups;
+    for (first, later) in [(Joining::Open, Joining::Requested), (Joining::Requested, Joining::Open)] {
+        let group = world.group(ann, &[]).await;
+        let set = |joining| GroupEdited::Set(GroupSet { joining: Some(joining), ..GroupSet::default() });
+        groups.edit(ann, group, set(first), id_now()).await.unwrap();
+        let (join, decline) = (id_now(), id_now());
+        let answer = groups.join(ben, group, join).await.unwrap();
+        assert_eq!(answer.1, first == Joining::Open);
+        groups.remove(ann, group, vec![ben], id_now()).await.unwrap();
+        groups.answer(ben, group, false, id_now()).await.unwrap();
+        groups.edit(ann, group, set(later), id_now()).await.unwrap();
+        assert_eq!(groups.join(ben, group, join).await, Ok(answer));
+
+        assert_eq!(groups.answer(ben, group, false, decline).await, Ok((SeqId(0), false)));
+        assert_eq!(groups.join(ben, group, decline).await.unwrap_err().code, Code::IdempotencyConflict);
+        assert_eq!(groups.members(ann, group, None, None, 0).await.unwrap().member_count, 1);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

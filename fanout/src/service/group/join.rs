@@ -5,7 +5,7 @@
 
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{MemberRow, Pending, Role, SYSTEM_USER, StateView};
-use sequencer::{GroupChange, GroupEdit, GroupEdited, Level, LinkId, MessageName};
+use sequencer::{GroupChange, GroupEdit, GroupEdited, Level, LinkId};
 
 use super::ban::check_not_banned;
 use super::settings::{GroupInfo, info};
@@ -29,15 +29,27 @@ impl Groups {
         request: ClientMsgId,
     ) -> Result<(SeqId, bool), RequestError> {
         check_request_id(request)?;
-        let fault = match self.join_or_ask(user, group, request).await {
-            Err(fault) if fault.code == Code::IdempotencyConflict => fault,
-            answer => return answer,
-        };
-        // The command depends on the user's standing, so a retry may differ from a first attempt that changed nothing.
-        let attempt = MessageName { conversation: group, sender: user, id: request };
-        match self.core.shard_of(group).place_of(attempt).await? {
-            None => Ok((SeqId(0), false)),
-            Some(_) => Err(fault),
+        match self.join_or_ask(user, group, request).await {
+            Err(fault) if fault.code == Code::IdempotencyConflict => {
+                self.answer_repeated_join(user, group, request).await
+            }
+            answer => answer,
+        }
+    }
+
+    /// Answers a join whose id the shard already knows. The command depends on the user's standing, so a retry may
+    /// conflict with its own first attempt. This proposes both commands, and the shard applies neither again.
+    async fn answer_repeated_join(
+        &self,
+        user: UserId,
+        group: ConversationId,
+        request: ClientMsgId,
+    ) -> Result<(SeqId, bool), RequestError> {
+        match self.change(GroupChange::new(group, user, request, vec![user], Vec::new())).await {
+            Err(fault) if fault.code == Code::IdempotencyConflict => {
+                self.propose_edit(join_request(user, group, request, Vec::new())).await.map(|seq| (seq, false))
+            }
+            answer => answer.map(|(seq, ..)| (seq, true)),
         }
     }
 
@@ -66,8 +78,9 @@ impl Groups {
             None => self.admins_to_notify(group, known.member_count).await?,
             Some(_) => Vec::new(),
         };
-        let asked = GroupEdit { group, actor: user, request, checked_upto: 0, what: GroupEdited::Asked, admins };
-        self.propose_invitation_or_join_request(asked).await.map(|seq| (seq, false))
+        self.propose_invitation_or_join_request(join_request(user, group, request, admins))
+            .await
+            .map(|seq| (seq, false))
     }
 
     /// Makes the shard remember that a member asked to join, so that a late retry cannot bring them back once they have
@@ -164,6 +177,10 @@ impl Groups {
         }
         self.add_consenting_members(actor, group, users, request).await
     }
+}
+
+fn join_request(user: UserId, group: ConversationId, request: ClientMsgId, admins: Vec<UserId>) -> GroupEdit {
+    GroupEdit { group, actor: user, request, checked_upto: 0, what: GroupEdited::Asked, admins }
 }
 
 /// Checks that the actor may approve join requests and that all the users have asked to join. Current members also
