@@ -5,14 +5,11 @@
 
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ConversationId, SeqId};
-use sequencer::state::{RecordHeaderFields, StateView, head_fields_of};
+use sequencer::state::{DEDUP_WINDOW_MS, RecordHeaderFields, StateView, head_fields_of};
 use sequencer::{Command, MessageName, Refusal};
 
 use crate::service::{ServiceContext, is_uuid_v7};
 use crate::{Code, RequestError};
-
-/// The dedup window holds every id for at least this long.
-const REMEMBERED_MS: u64 = 2 * 60 * 1000;
 
 impl ServiceContext {
     /// Like [`ServiceContext::original_seq_id_if_retry`], for a command that appends a record.
@@ -62,7 +59,7 @@ impl ServiceContext {
 
 /// Whether the id may have left the dedup window, and its record may have been trimmed.
 fn may_be_forgotten(state: &StateView<'_>, change: MessageName) -> bool {
-    let made_ms = (change.id.0 >> 80) as u64;
-    made_ms + REMEMBERED_MS < state.time().0
+    let made_ms = change.id.timestamp().0;
+    made_ms + DEDUP_WINDOW_MS < state.time().0
         && state.conversation(change.conversation).is_some_and(|row| made_ms < row.floor().time.0)
 }

@@ -156,6 +156,15 @@ number! {
     HistoryId(u128)
 }
 
+impl ClientMsgId {
+    /// The time of the first attempt by the client's clock: the first 48 bits of a UUIDv7.
+    #[doc(hidden)]
+    #[inline]
+    pub fn timestamp(self) -> TimeMs {
+        TimeMs((self.0 >> 80) as u64)
+    }
+}
+
 impl SeqId {
     /// Returns the next `seq_id` in the conversation.
     #[inline]

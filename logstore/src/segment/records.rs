@@ -230,7 +230,7 @@ impl RecordBlockWriter {
         varint::put_signed_difference(out, last.time.0, record.time.0);
         varint::put_signed_difference(out, last.index.0, record.index.0);
         let id = record.client_msg_id.0.to_be_bytes();
-        varint::put_signed_difference(out, record.time.0, (record.client_msg_id.0 >> 80) as u64);
+        varint::put_signed_difference(out, record.time.0, record.client_msg_id.timestamp().0);
         self.ids.extend_from_slice(&id[16 - UNCOMPRESSED_ID_BYTES..]);
         if !is_same {
             varint::put_signed_difference(out, server_time_of(record.time), server_time);

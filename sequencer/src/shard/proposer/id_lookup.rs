@@ -13,7 +13,7 @@ use logstore::id::{BodyHash, ConnectionId, TimeMs};
 use logstore::segment::SealedRecord;
 
 use crate::shard::core::ShardCore;
-use crate::shard::proposer::lookup_limit::{SenderLookupRateLimiter, message_id_timestamp};
+use crate::shard::proposer::lookup_limit::SenderLookupRateLimiter;
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::{Error, MessageName, ProposalError, ShardScale, Stored, runtime};
 
@@ -112,7 +112,7 @@ fn spawn_lookup(
 ) {
     runtime::spawn(async move {
         let MessageName { conversation, sender, id: client_msg_id } = id;
-        let not_before = core.read().0.own_row().clock.earliest_time_since_id(message_id_timestamp(client_msg_id));
+        let not_before = core.read().0.own_row().clock.earliest_time_since_id(client_msg_id.timestamp());
         let find = move |segments: &SegmentSet| segments.find_id(conversation, sender, client_msg_id, not_before);
         let answer = match core.read_segments(find).await {
             Ok(found) => Ok(IdLookupResult { checked_upto, found: found.map(|record| result_for_retry(&record)) }),

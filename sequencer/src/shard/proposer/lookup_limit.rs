@@ -10,10 +10,8 @@ use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, TimeMs, UserId};
 
 use crate::ShardScale;
-use crate::state::SKEW_MS;
+use crate::state::{DEDUP_WINDOW_MS, SKEW_MS};
 
-/// The minimum length of the dedup window, the period for which a shard remembers message ids to recognize retries.
-const DEDUP_WINDOW_MS: u64 = 120_000;
 /// Allowance for the time that passes between proposing a command and applying it.
 const APPLY_DELAY_SLACK_MS: u64 = 10_000;
 const _: () = assert!(
@@ -24,14 +22,9 @@ const _: () = assert!(
 /// Whether the state machine might refuse this message only temporarily. That can happen if the timestamp in the
 /// message id is too old or too far in the future.
 pub(crate) fn may_be_refused_temporarily(id: ClientMsgId, now: TimeMs) -> bool {
-    let made = message_id_timestamp(id).0;
+    let made = id.timestamp().0;
     made < now.0.saturating_sub(DEDUP_WINDOW_MS - SKEW_MS - APPLY_DELAY_SLACK_MS)
         || made + APPLY_DELAY_SLACK_MS > now.0 + SKEW_MS
-}
-
-/// The timestamp of a UUIDv7, in milliseconds.
-pub(crate) fn message_id_timestamp(id: ClientMsgId) -> TimeMs {
-    TimeMs((id.0 >> 80) as u64)
 }
 
 /// How many old message ids one sender may have looked up on disk in a burst. Bursts are allowed because a phone that

@@ -18,7 +18,7 @@ use crate::shard::log_time::Timestamp;
 use crate::shard::proposer::hold::passes_hold;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, PendingLookupReason};
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
-use crate::shard::proposer::lookup_limit::{may_be_refused_temporarily, message_id_timestamp};
+use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
 use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
 use crate::shard::proposer::pacer::{EntryPacer, LARGE_ENTRY_BYTES, Turn};
 use crate::shard::proposer::pending::PendingProposal;
@@ -377,7 +377,7 @@ impl ProposerTask {
     fn needs_look_up(&self, send: &Send, time: &Timestamp) -> bool {
         let (conversation, sender, id) = (send.conversation, send.sender, send.client_msg_id);
         time.dedup_time.is_none_or(|now| may_be_refused_temporarily(id, now))
-            || (message_id_timestamp(id) <= time.newest_sealed_id
+            || (id.timestamp() <= time.newest_sealed_id
                 && self.core.read().0.may_have_sealed(MessageName { conversation, sender, id }))
     }
 

@@ -4,7 +4,6 @@
 use logstore::id::{MediaId, SeqId, TimeMs};
 
 use crate::shard::Shard;
-use crate::shard::proposer::lookup_limit::message_id_timestamp;
 use crate::state::{Key, SKEW_MS};
 use crate::store::Scanned;
 use crate::{Error, MessageName, Result, runtime};
@@ -35,7 +34,7 @@ impl Shard {
         if let Some((stored, _)) = held {
             return Ok(Some(stored.seq));
         }
-        let made = id.import_parts().map_or(message_id_timestamp(id), |(time, _)| time);
+        let made = id.import_parts().map_or(id.timestamp(), |(time, _)| time);
         let not_before = TimeMs(made.0.saturating_sub(SKEW_MS));
         let found = self.read_segments(move |segments| segments.find_id(conversation, sender, id, not_before)).await;
         let found = found.map_err(|error| error.of_read(self.id(), conversation))?;

@@ -327,7 +327,7 @@ impl ShardState {
         let is_creation = record.seq == SeqId(1) && record.kind == RecordKind::MEMBERSHIP;
         let is_from_plain_import = record.client_msg_id.is_imported() && self.own.level >= crate::Level::TENTH;
         if !is_creation && !is_from_plain_import {
-            self.check_not_in_future(TimeMs((record.client_msg_id.0 >> 80) as u64))?;
+            self.check_not_in_future(record.client_msg_id.timestamp())?;
         }
         let key = MessageKey { conversation: record.conversation, sender: record.sender, id: record.client_msg_id };
         if !key.is_possible(self.own.level) {

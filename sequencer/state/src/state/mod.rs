@@ -93,6 +93,8 @@ pub use account::redaction::{greeting_author, redacted_rows, text_hash};
 pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
 #[doc(hidden)]
+pub use engine::dedup::WINDOW_MS as DEDUP_WINDOW_MS;
+#[doc(hidden)]
 pub use engine::dedup::sealed::{IdLookup, SealedIds, SealedIdsBuilder, SharedWindow};
 pub use engine::effect::OutboxRow;
 #[doc(hidden)]
@@ -406,7 +408,7 @@ impl ShardState {
     /// already accepted. If so, the caller must look the id up with [`ShardState::look_up_old`], and include
     /// [`ShardState::checked_upto`] in its proposal. Both calls must use the same view of the state.
     pub fn needs_look_up(&self, id: ClientMsgId) -> bool {
-        !self.dedup.is_inside_window(id) || self.own.clock.may_have_accepted(TimeMs((id.0 >> 80) as u64), self.own.time)
+        !self.dedup.is_inside_window(id) || self.own.clock.may_have_accepted(id.timestamp(), self.own.time)
     }
 
     /// Returns the stored result of the send with this message id, if the id is still in memory. Every other id is in

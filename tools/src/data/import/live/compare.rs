@@ -230,7 +230,7 @@ impl<'a> ClusterComparer<'a> {
         let is_creation = record.seq == 1 && RecordKind(record.kind) == RecordKind::MEMBERSHIP;
         if !is_creation
             && !ClientMsgId(record.client_msg_id.0).is_imported()
-            && (record.client_msg_id.0 >> 80) as u64 > self.ahead
+            && ClientMsgId(record.client_msg_id.0).timestamp().0 > self.ahead
         {
             self.wrong.push(format!("{named}: the record's client_msg_id has a timestamp in the future"));
         }

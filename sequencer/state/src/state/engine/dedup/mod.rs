@@ -44,12 +44,8 @@ use sealed::{LoadedId, SealedGeneration};
 
 /// Minimum time that a message id stays in the deduplication window, counted from the first `Seal` command after the
 /// message.
-const WINDOW_MS: u64 = 2 * 60 * 1000;
-
-/// The client's timestamp in a message id: the first 48 bits of a UUIDv7, in milliseconds.
-fn client_timestamp(id: ClientMsgId) -> TimeMs {
-    TimeMs((id.0 >> 80) as u64)
-}
+#[doc(hidden)]
+pub const WINDOW_MS: u64 = 2 * 60 * 1000;
 
 /// Whether a record's id enters the window. Nobody retries the texts and reactions of a plain import. A message with
 /// files is looked up by its id.
@@ -167,7 +163,7 @@ impl Dedup {
     /// searched some segment files for the id. `checked_upto` is the number of the last seal (flush of the journal to a
     /// segment) that its search covered.
     pub fn admit(&self, id: ClientMsgId, now: TimeMs, checked_upto: u64) -> Result<(), Refusal> {
-        if client_timestamp(id).0 > now.0.saturating_add(SKEW_MS) {
+        if id.timestamp().0 > now.0.saturating_add(SKEW_MS) {
             return Err(Refusal::ClockSkew);
         }
         if self.is_inside_window(id) {
@@ -181,13 +177,13 @@ impl Dedup {
     /// Whether the timestamp in a message id is more than 30 s (the allowed clock skew) after the start of the
     /// deduplication window. If so, the message cannot have been accepted before the window began.
     pub fn is_inside_window(&self, id: ClientMsgId) -> bool {
-        self.floor.is_none_or(|floor| client_timestamp(id).0.saturating_sub(SKEW_MS) > floor.0)
+        self.floor.is_none_or(|floor| id.timestamp().0.saturating_sub(SKEW_MS) > floor.0)
     }
 
     /// Whether the timestamp in a message id is more than 30 s (the allowed clock skew) after log time `time`. If so,
     /// the message cannot have been accepted by that time.
     pub fn is_id_newer_than(&self, id: ClientMsgId, time: TimeMs) -> bool {
-        client_timestamp(id).0.saturating_sub(SKEW_MS) > time.0
+        id.timestamp().0.saturating_sub(SKEW_MS) > time.0
     }
 
     /// Adds an accepted record's message id to the deduplication window. The id must not be there already.

@@ -18,7 +18,7 @@ use std::sync::Arc;
 use logstore::id::{BodyHash, LogIndex, TimeMs};
 use logstore::segment::{IdFilter, SealedRecord};
 
-use super::{Dedup, client_timestamp, is_remembered};
+use super::{Dedup, is_remembered};
 use crate::row::MessageKey;
 use crate::state::WindowPart;
 use crate::{MessageName, Stored};
@@ -75,7 +75,7 @@ impl SealedIdsBuilder {
         let SealedRecord { conversation, sender, client_msg_id, kind, .. } = *record;
         if is_remembered(kind, client_msg_id) {
             self.hashes.push(IdFilter::hash(conversation, sender, client_msg_id));
-            self.newest = self.newest.max(client_timestamp(client_msg_id));
+            self.newest = self.newest.max(client_msg_id.timestamp());
         }
     }
 
@@ -118,12 +118,12 @@ impl Dedup {
     /// The lookup that must precede a search for `key`, unless its result is loaded or no segment can have the id.
     #[inline]
     pub fn lookup_for(&self, key: &MessageKey) -> Option<IdLookup> {
-        if client_timestamp(key.id) > self.newest_sealed { None } else { self.search_filters(key) }
+        if key.id.timestamp() > self.newest_sealed { None } else { self.search_filters(key) }
     }
 
     fn search_filters(&self, key: &MessageKey) -> Option<IdLookup> {
         let MessageKey { conversation, sender, id } = *key;
-        let (made, hash) = (client_timestamp(id), IdFilter::hash(conversation, sender, id));
+        let (made, hash) = (id.timestamp(), IdFilter::hash(conversation, sender, id));
         let mut hits =
             self.sealed.iter().filter(|sealed| made <= sealed.ids.newest && sealed.ids.filter.may_hold(hash));
         let first = hits.next()?;
