@@ -65,7 +65,8 @@ async fn join_in_process(cluster: &mut TestCluster) -> Node {
     let settings = [
         ("data_dir", cluster.data(4).display().to_string()),
         ("listen", machine.clients),
-        ("http", machine.http),
+        // A joining node listens twice. A fixed port could still be held by a child that another test is spawning.
+        ("http", "127.0.0.1:0".to_owned()),
         ("core.listen", machine.gateways),
         ("cluster.listen", machine.peers),
         ("cluster.join", cluster.machine(1).peers),
