@@ -72,9 +72,9 @@ class Profile:
     def tasks(self) -> int:
         return self.calls[SPAWN_TASK]
 
-    def require_calls(self, *others: str) -> None:
-        """Fails unless the profile has these calls, and those that even an idle node makes many times a second."""
-        for name in (ALLOCATE, POLL_TASK, *others):
+    def require_calls(self) -> None:
+        """Fails unless the profile has the calls that serving a new connection makes."""
+        for name in (ALLOCATE, POLL_TASK, SPAWN_TASK):
             if not self.calls[name]:
                 raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
 
