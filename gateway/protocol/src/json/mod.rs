@@ -117,10 +117,7 @@ impl JsonRepresentation {
         match (self, Uuid::from_slice(bytes)) {
             (JsonRepresentation::Hex, Ok(id)) => id.simple().to_string().into(),
             (JsonRepresentation::Uuid, Ok(id)) => id.hyphenated().to_string().into(),
-            // The lossy conversion checks one byte at a time, and the strict one a word.
-            (JsonRepresentation::Text, _) => {
-                str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::from)
-            }
+            (JsonRepresentation::Text, _) => String::from_utf8_lossy(bytes),
             _ => STANDARD.encode(bytes).into(),
         }
     }

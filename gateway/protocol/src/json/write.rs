@@ -248,14 +248,13 @@ impl Serialize for MessageRef<'_> {
                     map.serialize_entry(name, &TypedValueList(value_type, values, nesting))?
                 }
                 _ if field.tracks_presence && last.is_none() => {}
-                (ValueType::Bytes(JsonRepresentation::Text), RawValue::Bytes(bytes))
-                    if str::from_utf8(bytes).is_err() =>
-                {
-                    map.serialize_entry(
+                (ValueType::Bytes(JsonRepresentation::Text), RawValue::Bytes(bytes)) => match str::from_utf8(bytes) {
+                    Ok(text) => map.serialize_entry(name, text)?,
+                    Err(_) => map.serialize_entry(
                         &format!("{name}{BASE64_SUFFIX}"),
                         &JsonRepresentation::Base64.encode_bytes(bytes),
-                    )?;
-                }
+                    )?,
+                },
                 (ValueType::Code, RawValue::Number(code)) => {
                     map.serialize_entry(name, &code)?;
                     map.serialize_entry("name", code_name(code as u32))?;
