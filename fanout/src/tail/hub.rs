@@ -257,7 +257,7 @@ impl Hub {
     }
 
     /// Addresses the record at `position` to the members who can see the seq_id `seen`.
-    #[inline]
+    #[inline(always)]
     fn dispatch_to_members(&mut self, position: u32, to: ConversationId, seen: SeqId, out: &mut DeliveryBuilder) {
         let lists = self.audience.for_each_recipient(to, seen, |l| out.add_record_recipient(position, false, l));
         if !lists.is_empty() {

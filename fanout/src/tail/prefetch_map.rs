@@ -39,6 +39,7 @@ impl<K: Copy + Eq + Hash, V: Default> PrefetchMap<K, V> {
         self.rows.find(self.hasher.hash_one(key), |row| row.0 == key).map(|row| &row.1)
     }
 
+    #[inline(always)]
     pub fn get_mut(&mut self, key: K) -> Option<&mut V> {
         self.rows.find_mut(self.hasher.hash_one(key), |row| row.0 == key).map(|row| &mut row.1)
     }

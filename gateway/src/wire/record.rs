@@ -244,6 +244,7 @@ fn encode_record_with_kind_fields(out: &mut BytesMut, head: &RecordHead, body: &
 }
 
 /// Begins a record with the fields that every message has. The caller adds `more_bytes` of other fields.
+#[inline(always)]
 fn put_head_and_content(out: &mut BytesMut, head: &RecordHead, content: &[u8], more_bytes: usize) {
     let mut writer = Writer::new();
     writer.id_field(CONVERSATION_TAG, head.conversation.0);

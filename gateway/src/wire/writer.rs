@@ -8,12 +8,14 @@ use prost::encoding::encode_varint;
 
 /// The most bytes that are written in one step.
 const STEP_BYTES_MAX: usize = 16;
+const BYTES_MAX: usize = u8::MAX as usize;
 
 /// Up to 255 bytes of fields; more is a bug, and panics. Like prost, the methods for whole fields omit the value 0.
 pub(super) struct Writer {
-    /// Has room for a step at any `len`, so the compiler needs no bounds checks.
-    bytes: [u8; u8::MAX as usize + STEP_BYTES_MAX],
-    len: u8,
+    /// Has room for a step at any `u8`, so the compiler needs no bounds checks.
+    bytes: [u8; BYTES_MAX + STEP_BYTES_MAX],
+    /// Only `flush` checks the limit. Until then, a step beyond it wraps around.
+    len: usize,
 }
 
 impl Writer {
@@ -24,9 +26,16 @@ impl Writer {
 
     #[inline(always)]
     pub(super) fn bytes<const N: usize>(&mut self, bytes: [u8; N]) {
-        let at = usize::from(self.len);
+        let at = self.advance(N);
         self.bytes[at..at + N].copy_from_slice(&bytes);
-        self.len = self.len.strict_add(N as u8);
+    }
+
+    /// Counts a step, and returns where to write it.
+    #[inline(always)]
+    fn advance(&mut self, bytes: usize) -> usize {
+        let at = usize::from(self.len as u8);
+        self.len = self.len.wrapping_add(bytes);
+        at
     }
 
     #[inline(always)]
@@ -42,11 +51,10 @@ impl Writer {
 
     #[inline(always)]
     fn varint_of_length<const N: usize>(&mut self, value: u64) {
-        let at = usize::from(self.len);
+        let at = self.advance(N);
         for byte in 0..N {
             self.bytes[at + byte] = (value >> (7 * byte)) as u8 | if byte + 1 < N { 0x80 } else { 0 };
         }
-        self.len = self.len.strict_add(N as u8);
     }
 
     #[inline(always)]
@@ -84,13 +92,14 @@ impl Writer {
     /// Moves the fields to `out`.
     #[inline(always)]
     pub(super) fn flush(&mut self, out: &mut BytesMut) {
-        out.extend_from_slice(&self.bytes[..usize::from(std::mem::take(&mut self.len))]);
+        assert!(self.len <= BYTES_MAX, "too many fields between two flushes");
+        out.extend_from_slice(&self.bytes[..std::mem::take(&mut self.len)]);
     }
 
     /// Makes room for at least two more numbers with their keys.
     #[inline(always)]
     pub(super) fn flush_if_full(&mut self, out: &mut BytesMut) {
-        if self.len > u8::MAX - 2 * STEP_BYTES_MAX as u8 {
+        if self.len > BYTES_MAX - 2 * STEP_BYTES_MAX {
             self.flush(out);
         }
     }
@@ -98,7 +107,7 @@ impl Writer {
     /// Moves the fields to `out` as the start of a nested message, to which the caller adds `more_bytes`.
     #[inline(always)]
     pub(super) fn flush_nested(&mut self, out: &mut BytesMut, key: u8, more_bytes: usize) {
-        match usize::from(self.len) + more_bytes {
+        match self.len + more_bytes {
             length @ ..0x80 => out.extend_from_slice(&[key, length as u8]),
             length @ 0x80..0x4000 => out.extend_from_slice(&[key, length as u8 | 0x80, (length >> 7) as u8]),
             length => {
@@ -113,6 +122,14 @@ impl Writer {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    #[should_panic(expected = "too many fields")]
+    fn fields_beyond_the_limit_are_never_flushed() {
+        let mut writer = Writer::new();
+        (0..16).for_each(|_| writer.bytes([1; 16]));
+        writer.flush(&mut BytesMut::new());
+    }
 
     #[test]
     fn varints_of_every_length_match_prost() {

@@ -221,6 +221,7 @@ pub(super) async fn apply_edits_to_history_page(
 
 /// Validates a message without consulting any state. Call it before assigning the message its position `n` in the
 /// connection's send pipeline: a message refused here gets no position, so it does not block later messages.
+#[inline(always)]
 pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
     if !(RecordKind::TEXT..=RecordKind::FORWARD).contains(&message.kind.plain()) {
         return Some(RequestError::new(Code::BadField, "kind: must be from 1 (text) to 9 (forward)"));
@@ -257,13 +258,21 @@ pub(super) fn check_body(limits: &Limits, kind: RecordKind, body: &[u8]) -> Opti
     }
 }
 
+#[inline(always)]
 fn is_utf8(text: &[u8]) -> bool {
-    // Checks 16 bytes in each step, without an early exit. The last block overlaps its predecessor.
-    let is_ascii = text.last_chunk::<16>().is_some_and(|last| {
-        let blocks = text.as_chunks::<16>().0.iter().map(|block| u128::from_ne_bytes(*block));
-        blocks.fold(u128::from_ne_bytes(*last), |bits, block| bits | block) & u128::from_ne_bytes([0x80; 16]) == 0
-    });
-    is_ascii || std::str::from_utf8(text).is_ok()
+    let is_ascii = is_ascii_by_blocks::<64>(text).or_else(|| is_ascii_by_blocks::<16>(text));
+    is_ascii == Some(true) || std::str::from_utf8(text).is_ok()
+}
+
+/// Checks `N` bytes in each step, without an early exit. The last block overlaps its predecessor. Returns `None` if the
+/// text is shorter than a block.
+#[inline(always)]
+fn is_ascii_by_blocks<const N: usize>(text: &[u8]) -> Option<bool> {
+    let add = |bits: u64, block: &[u8; N]| {
+        block.as_chunks::<8>().0.iter().fold(bits, |bits, word| bits | u64::from_ne_bytes(*word))
+    };
+    let bits = text.as_chunks::<N>().0.iter().fold(add(0, text.last_chunk()?), add);
+    Some(bits & u64::from_ne_bytes([0x80; 8]) == 0)
 }
 
 /// Checks the number of messages in a send request against the limit. Call it before the messages are assigned their
@@ -280,6 +289,7 @@ pub fn check_count(limits: &Limits, messages: usize) -> Option<RequestError> {
 }
 
 /// Rejects destinations that the sender can never write to, regardless of state.
+#[inline(always)]
 pub(super) fn check_destination_conversation(sender: UserId, conversation: ConversationId) -> Option<RequestError> {
     match conversation.name() {
         None => Some(no_such_conversation()),
@@ -391,7 +401,7 @@ mod tests {
 
     #[test]
     fn an_invalid_byte_is_found_at_every_position() {
-        for (length, position) in (1..70).flat_map(|length| (0..length).map(move |position| (length, position))) {
+        for (length, position) in (1..200).flat_map(|length| (0..length).map(move |position| (length, position))) {
             let mut text = vec![b'a'; length];
             assert!(is_utf8(&text));
             text[position] = 0x80;

@@ -67,6 +67,7 @@ impl SendPipeline {
 
     /// Assigns a number to the conversation's next message. Returns the message's epoch, which identifies a run of
     /// consecutively numbered sends, and its number within that epoch.
+    #[inline(always)]
     pub(super) fn next(&mut self, conversation: ConversationId) -> Result<(u32, u64), RequestError> {
         if let Some(place) = self.places.get_mut(&conversation) {
             if place.has_ended {

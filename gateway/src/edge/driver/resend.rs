@@ -150,6 +150,7 @@ impl<T: ResendableRequest> ResendTracker<T> {
 
     /// Assigns a message the epoch and sequence number that keep the connection's sends in order. Assigns nothing yet
     /// if the message must wait until earlier failed messages are resent.
+    #[inline(always)]
     pub(super) fn assign_position(&mut self, message: &mut Outgoing) -> Result<(), RequestError> {
         let lanes = self.recovery.as_ref().map(|recovery| &recovery.lanes);
         if lanes.and_then(|lanes| lanes.get(&message.conversation)).is_some_and(|lane| !lane.is_sent) {

@@ -384,10 +384,12 @@ impl Feed {
     ) -> FollowUp {
         let mut start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
         let (mut then, mut has_own) = (FollowUp::Nothing, false);
-        self.slots[slot].advance_reached_index(index);
-        self.slots[slot].content = ShardContent::Conversations;
+        let shard = &mut self.slots[slot];
+        shard.advance_reached_index(index);
+        shard.content = ShardContent::Conversations;
+        let mut holes = shard.holes;
         for span in spans {
-            match self.check_sequence(slot, span) {
+            match self.check_sequence(span, &mut holes) {
                 RecordDeliveryDecision::Own if !has_own => {
                     has_own = true;
                     self.own.track_own_record(slot, index);
@@ -403,15 +405,16 @@ impl Feed {
                 }
                 RecordDeliveryDecision::Hole => {
                     finish_frame_or_drop_if_empty(out, start);
-                    self.slots[slot].stage = DeliveryStage::Wanted;
+                    let shard = &mut self.slots[slot];
+                    (shard.stage, shard.holes) = (DeliveryStage::Wanted, holes);
                     return self.request_catch_up();
                 }
             }
         }
-        let taken = &mut self.slots[slot].taken;
-        *taken = index.max(*taken);
+        let shard = &mut self.slots[slot];
+        (shard.taken, shard.holes) = (index.max(shard.taken), holes);
         if out.len() > start + frame::HEADER_BYTES {
-            let step = self.own.step(slot, *taken);
+            let step = self.own.step(slot, shard.taken);
             if self.interest.has_heads() {
                 finish_frame_or_drop_if_empty(out, start);
                 self.interest.write_heads(out);
@@ -423,10 +426,10 @@ impl Feed {
         then
     }
 
-    /// Decides from a record's seq_id and sender whether to deliver it, skip it, or report a gap before it.
+    /// Decides from a record's seq_id and sender whether to deliver it, skip it, or report a gap before it. `holes`
+    /// counts the shard's consecutive gaps.
     #[inline(always)]
-    fn check_sequence(&mut self, slot: usize, span: &RecordSpan) -> RecordDeliveryDecision {
-        let holes = &mut self.slots[slot].holes;
+    fn check_sequence(&mut self, span: &RecordSpan, holes: &mut u8) -> RecordDeliveryDecision {
         let position = match self.positions.get_mut(span.conversation) {
             Some(position) if span.seq <= position.last => return RecordDeliveryDecision::Skip,
             Some(position) if span.seq != position.last.next() && *holes < GAP_READS_MAX => {
