@@ -51,7 +51,20 @@ pub struct DataDir {
 #[derive(Debug)]
 pub struct HeldDataDir {
     identity: Identity,
-    _lock: Option<File>,
+    lock: Option<File>,
+}
+
+/// Closing the file is not enough: a child that another thread is starting shares the lock until it executes its program.
+impl Drop for DataDir {
+    fn drop(&mut self) {
+        let _ = self.lock.unlock();
+    }
+}
+
+impl Drop for HeldDataDir {
+    fn drop(&mut self) {
+        let _ = self.lock.as_ref().map(File::unlock);
+    }
 }
 
 /// The identity of the node that owns a data directory.
@@ -179,7 +192,7 @@ impl HeldDataDir {
     pub fn hold(path: &Path) -> Result<HeldDataDir, DataDirError> {
         let lock = acquire_shared_lock(path)?;
         let identity = known_identity(path)?.ok_or_else(|| DataDirError::NotANodes { path: path.into() })?;
-        Ok(HeldDataDir { identity, _lock: lock })
+        Ok(HeldDataDir { identity, lock })
     }
 
     /// The identity of the node that owns the directory.
@@ -409,6 +422,19 @@ mod tests {
         let words = format!("is in use by skein pid {} (listening on 127.0.0.1:7400", std::process::id());
         assert!(refused.to_string().contains(&words), "{refused}");
         drop(held);
+        DataDir::lock(dir.path(), &owner()).unwrap();
+    }
+
+    #[test]
+    fn a_descriptor_that_a_child_inherits_does_not_prolong_the_lock() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = DataDir::lock(dir.path(), &owner()).unwrap();
+        node.identity(true, "now").unwrap();
+        let _inherited = node.lock.try_clone().unwrap();
+        drop(node);
+        let reader = HeldDataDir::hold(dir.path()).unwrap();
+        let _inherited = reader.lock.as_ref().unwrap().try_clone().unwrap();
+        drop(reader);
         DataDir::lock(dir.path(), &owner()).unwrap();
     }
 
