@@ -25,8 +25,12 @@ const ASKED: NodeId = NodeId(3);
 fn changes_of_members_end_or_name_their_obstacle() {
     let waits = for_seeds("changes_of_members_end_or_name", || async {
         let mut operator = Operator::start(3, 0, Faults::None).await;
-        let waits = change_members_during_outages(&mut operator, [4, 5]).await;
-        operator.finish(&[3, 4, 5]).await;
+        let mut waits = change_members_during_outages(&mut operator, [4, 5]).await;
+        // Random outages can miss every change, but this one hits a node that has just been admitted.
+        admit(&mut operator, 6).await;
+        waits += suffer_outage_of(&mut operator, &[NodeId(6)]).await;
+        wait_until_done(&mut operator, 6).await;
+        operator.finish(&[3, 4, 5, 6]).await;
         waits
     });
     assert!(waits.iter().sum::<usize>() > 0, "no change had to wait");
@@ -76,9 +80,13 @@ async fn change_members_during_outages(operator: &mut Operator, [added, successo
     waits
 }
 
-async fn join_during_outage(operator: &mut Operator, node: u64) -> usize {
+async fn admit(operator: &mut Operator, node: u64) {
     operator.cluster.start_empty_machine(NodeId(node));
     operator.wait_for_map(NodeId(node), "the node is admitted", |map| map.node(NodeId(node)).is_some()).await;
+}
+
+async fn join_during_outage(operator: &mut Operator, node: u64) -> usize {
+    admit(operator, node).await;
     let waits = suffer_outage(operator).await;
     wait_until_done(operator, node).await;
     waits
