@@ -4,11 +4,12 @@
 //! in order, so their journal positions increase, except for entries that were copied from an old file to a newer one.
 //! Entries are counted per file, so an unneeded file can be identified without scanning the entries.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use crate::id::{LogIndex, Term};
 
+use super::chunked::ChunkedDeque;
 use super::frame::frame_len;
 use super::position::JournalPosition;
 
@@ -27,8 +28,6 @@ pub(crate) struct Location {
 
 /// The placeholder file number for unreadable entries. It is higher than any real file number.
 const UNREADABLE_FILE_NUMBER: u32 = u32::MAX;
-/// The minimum capacity, in entries, that the index keeps when it shrinks.
-const CAPACITY_MIN: usize = 1024;
 
 const _: () =
     assert!(size_of::<Location>() == 24, "a Location must stay 24 bytes, so that a million entries take 24 MB");
@@ -64,7 +63,7 @@ impl Location {
 #[derive(Debug, Default)]
 pub(crate) struct EntryIndex {
     first: u64,
-    locations: VecDeque<Location>,
+    locations: ChunkedDeque<Location>,
     /// The total size in bytes of all the journal frames, including those not yet synced to disk.
     frame_bytes: u64,
     /// The number of entries in each file. Files without entries are omitted.
@@ -153,12 +152,12 @@ impl EntryIndex {
     /// The entries from `index` on, with their locations.
     pub fn from(&self, index: LogIndex) -> impl Iterator<Item = (LogIndex, &Location)> {
         let skip = usize::try_from(index.0.saturating_sub(self.first)).unwrap_or(usize::MAX).min(self.locations.len());
-        (self.first + skip as u64..).map(LogIndex).zip(self.locations.range(skip..))
+        (self.first + skip as u64..).map(LogIndex).zip(self.locations.iter_from(skip))
     }
 
     /// All entries with their locations.
     pub fn into_locations(self) -> impl Iterator<Item = (LogIndex, Location)> {
-        (self.first..).map(LogIndex).zip(self.locations)
+        (self.first..).map(LogIndex).zip(self.locations.into_items())
     }
 
     /// Removes entries from `index` on.
@@ -178,9 +177,6 @@ impl EntryIndex {
             self.subtract_removed_entry(gone);
         }
         self.first += gone;
-        if self.locations.len().max(CAPACITY_MIN) < self.locations.capacity() / 4 {
-            self.locations.shrink_to(2 * self.locations.len().max(CAPACITY_MIN));
-        }
     }
 
     /// Marks an entry as unreadable, if it is still at position `from`. The entry then no longer keeps its file from

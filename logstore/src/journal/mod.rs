@@ -22,6 +22,7 @@
 mod batch;
 mod block;
 mod checkpoint;
+mod chunked;
 mod copy_forward;
 mod driver;
 mod executor;
