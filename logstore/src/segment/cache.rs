@@ -103,6 +103,12 @@ impl BlockCache {
         self.blocks.set_capacity(bytes);
     }
 
+    /// Evicts everything.
+    #[doc(hidden)]
+    pub fn clear(&self) {
+        self.blocks.clear();
+    }
+
     /// Returns the block cache's statistics so far.
     pub fn figures(&self) -> CacheStats {
         let of = |counter: &AtomicU64| counter.load(Ordering::Relaxed);

@@ -45,6 +45,8 @@ const DEDUP_WINDOW_BURST_THRESHOLD_BYTES: u64 = 2048 * StateMemory::DEDUP_ID_BYT
 /// that the last objects of a burst are scattered over the allocator's pages, and each would keep a whole page
 /// resident.
 const BURST_CLEANUP_TURNOVERS: u32 = 4;
+/// How long the block cache stays filled without any lookup, in multiples of `MemoryBudget::turnover`.
+const UNUSED_BLOCKS_TURNOVERS: u32 = 2;
 /// The size up to which the tails together, and the journal's cache, keep more than the last seconds of entries. Larger
 /// caches save few reads, and make every message touch fresh memory.
 const QUIET_CACHE_BYTES: u64 = 32 << 20;
@@ -63,6 +65,8 @@ pub(super) struct MemoryGovernor {
     shards: Vec<GovernedShard>,
     journal: Journal,
     blocks: Arc<BlockCache>,
+    /// The number of lookups in the block cache so far, and when it last rose.
+    block_lookups: (u64, Instant),
     usage: Arc<Mutex<MemoryUsage>>,
     /// The proposals in flight. Each future returns the id of its shard.
     proposals: FuturesUnordered<BoxFuture<'static, ShardId>>,
@@ -104,6 +108,7 @@ impl MemoryGovernor {
             replicas,
             shards: Vec::new(),
             blocks,
+            block_lookups: (0, Instant::runtime_now()),
             usage,
             proposals: FuturesUnordered::new(),
             measured_at: Instant::runtime_now(),
@@ -149,6 +154,7 @@ impl MemoryGovernor {
     fn enforce_budget(&mut self, now: Instant) {
         self.follow_local_replicas(now);
         self.evict_old_entries(now);
+        self.evict_unused_blocks(now);
         let (mut usage, loads) = self.measure(now);
         let resident = (self.policy.budget().resident_bytes)();
         let elapsed = now - std::mem::replace(&mut self.measured_at, now);
@@ -247,6 +253,20 @@ impl MemoryGovernor {
             if let (CacheLimit::AtMost(_), Some(sealed)) = (journal_cache, shard.core.sealing().checkpoint()) {
                 self.journal.evict_upto(shard.id(), old.min(sealed.index()));
             }
+        }
+    }
+
+    /// Empties the block cache once nothing has used it for a while. As with the other caches, no newer blocks arrive
+    /// to push out those of a burst.
+    fn evict_unused_blocks(&mut self, now: Instant) {
+        let MemoryBudget { block_cache: CacheLimit::AtMost(_), turnover, .. } = *self.policy.budget() else { return };
+        let cache = self.blocks.figures();
+        let lookups = cache.hits + cache.reads + cache.page_hits + cache.page_reads;
+        let (known_lookups, used_at) = self.block_lookups;
+        if lookups != known_lookups {
+            self.block_lookups = (lookups, now);
+        } else if cache.bytes > 0 && now - used_at >= turnover * UNUSED_BLOCKS_TURNOVERS {
+            self.blocks.clear();
         }
     }
 

@@ -133,6 +133,27 @@ async fn the_last_few_records_of_a_burst_are_sealed_and_leave_the_cache() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_block_cache_that_nobody_uses_is_emptied_and_fills_again() {
+    let world = World::new(options()).await;
+    let group = world.group(1, &[1, 2]).await;
+    send_all(&world, group, 100, 200);
+    world.shard_of(group).seal().await.unwrap();
+    let mut budget = MemoryBudget::new(1 << 30);
+    budget.turnover = Duration::from_millis(250);
+    world.sequencer.limit_memory(budget);
+    for _ in 0..2 {
+        wait_for("reads to fill the cache", async || {
+            let page = world.shard_of(group).history(group, SeqId(2), SeqId(u64::MAX), 1_000, 1 << 20).await.unwrap();
+            assert_eq!(page.len(), 100);
+            memory_usage(&world).block_cache > 0
+        })
+        .await;
+        wait_for("the cache to be emptied", async || memory_usage(&world).block_cache == 0).await;
+    }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_of_history_does_not_keep_its_entries_or_blocks_in_memory() {
     let world = World::new(options()).await;
     let group = world.group(1, &[1, 2]).await;
