@@ -1,12 +1,36 @@
-//! Makes the linker keep one copy of identical functions in an optimized binary. Every crate compiles its own copy of
-//! each generic function that it uses, and many types share their code.
+//! Makes the binary smaller: compresses the web files that it embeds, and has the linker merge identical functions.
 
 use std::env::var;
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{self, BufReader};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn main() {
+use flate2::Compression;
+use flate2::bufread::DeflateEncoder;
+
+fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
+    merge_identical_functions();
+    let web = PathBuf::from(var("OUT_DIR").map_err(io::Error::other)?).join("web");
+    compress_files("web/dist", &web)?;
+    compress_files("web/dist-admin", &web.join("admin"))
+}
+
+fn compress_files(from: &str, to: &Path) -> io::Result<()> {
+    println!("cargo::rerun-if-changed={from}");
+    fs::create_dir_all(to)?;
+    for entry in fs::read_dir(from)? {
+        let entry = entry?;
+        let mut compressed = DeflateEncoder::new(BufReader::new(File::open(entry.path())?), Compression::default());
+        io::copy(&mut compressed, &mut File::create(to.join(entry.file_name()))?)?;
+    }
+    Ok(())
+}
+
+/// Keeps one copy of identical functions in an optimized binary. Every crate compiles its own copy of each generic
+/// function that it uses, and many types share their code.
+fn merge_identical_functions() {
     // A profiler would name a shared function after any one of its copies.
     let is_for_production =
         var("PROFILE").is_ok_and(|profile| profile == "release") && var("DEBUG").is_ok_and(|debug| debug == "false");

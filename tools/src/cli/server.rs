@@ -91,7 +91,7 @@ pub fn run(mut args: Args) -> Outcome {
                 .into(),
         ));
     }
-    let config = Config { web_files: &WEB_FILES, ..args.sources.load()? };
+    let config = Config { web_files: &*WEB_FILES, ..args.sources.load()? };
     #[cfg(feature = "plants")]
     args.plant.into_iter().for_each(logstore::plants::plant);
     let level = logging::start(&config)?;

@@ -1,24 +1,42 @@
-//! The built files of the web client and the admin page, compiled into the binary. `npm run build` in `tools/web/`
-//! regenerates them.
+//! The built files of the web client and the admin page, which `build.rs` compresses into the binary. `npm run build` in
+//! `tools/web/` regenerates them.
 
+use std::io::Read;
+use std::sync::LazyLock;
+
+use flate2::bufread::DeflateDecoder;
 use gateway::config::WebFile;
 
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
+macro_rules! embedded {
+    ($name:literal, $content_type:expr) => {
+        WebFile::new($name, $content_type, decompress(include_bytes!(concat!(env!("OUT_DIR"), "/web/", $name))))
+    };
+}
+
 /// Every file in `tools/web/dist/` and `tools/web/dist-admin/`.
-pub(super) static WEB_FILES: [WebFile; 14] = [
-    WebFile::new("index.html", "text/html; charset=utf-8", include_bytes!("../../../web/dist/index.html")),
-    WebFile::new("app.js", JAVASCRIPT, include_bytes!("../../../web/dist/app.js")),
-    WebFile::new("app.css", "text/css; charset=utf-8", include_bytes!("../../../web/dist/app.css")),
-    WebFile::new("icon.svg", "image/svg+xml", include_bytes!("../../../web/dist/icon.svg")),
-    WebFile::new("sw.js", JAVASCRIPT, include_bytes!("../../../web/dist/sw.js")),
-    WebFile::new("markdown.js", JAVASCRIPT, include_bytes!("../../../web/dist/markdown.js")),
-    WebFile::new("emoji.js", JAVASCRIPT, include_bytes!("../../../web/dist/emoji.js")),
-    WebFile::new("app.webmanifest", "application/manifest+json", include_bytes!("../../../web/dist/app.webmanifest")),
-    WebFile::new("icon-192.png", "image/png", include_bytes!("../../../web/dist/icon-192.png")),
-    WebFile::new("icon-512.png", "image/png", include_bytes!("../../../web/dist/icon-512.png")),
-    WebFile::new("admin/index.html", "text/html; charset=utf-8", include_bytes!("../../../web/dist-admin/index.html")),
-    WebFile::new("admin/app.js", JAVASCRIPT, include_bytes!("../../../web/dist-admin/app.js")),
-    WebFile::new("admin/app.css", "text/css; charset=utf-8", include_bytes!("../../../web/dist-admin/app.css")),
-    WebFile::new("admin/icon.svg", "image/svg+xml", include_bytes!("../../../web/dist-admin/icon.svg")),
-];
+pub(super) static WEB_FILES: LazyLock<[WebFile; 14]> = LazyLock::new(|| {
+    [
+        embedded!("index.html", "text/html; charset=utf-8"),
+        embedded!("app.js", JAVASCRIPT),
+        embedded!("app.css", "text/css; charset=utf-8"),
+        embedded!("icon.svg", "image/svg+xml"),
+        embedded!("sw.js", JAVASCRIPT),
+        embedded!("markdown.js", JAVASCRIPT),
+        embedded!("emoji.js", JAVASCRIPT),
+        embedded!("app.webmanifest", "application/manifest+json"),
+        embedded!("icon-192.png", "image/png"),
+        embedded!("icon-512.png", "image/png"),
+        embedded!("admin/index.html", "text/html; charset=utf-8"),
+        embedded!("admin/app.js", JAVASCRIPT),
+        embedded!("admin/app.css", "text/css; charset=utf-8"),
+        embedded!("admin/icon.svg", "image/svg+xml"),
+    ]
+});
+
+fn decompress(compressed: &[u8]) -> &'static [u8] {
+    let mut content = Vec::new();
+    DeflateDecoder::new(compressed).read_to_end(&mut content).expect("the build script compressed this file");
+    Box::leak(content.into_boxed_slice())
+}
