@@ -279,7 +279,7 @@ pub fn device(device: &Device) -> proto::Device {
         since_ms: device.since.0,
         background: device.in_background,
         connection: device.connection.0,
-        this_one: false,
+        ..proto::Device::default()
     }
 }
 

@@ -61,7 +61,7 @@ impl ScriptedServer {
     }
 
     async fn refuse(&mut self, operation: Operation, id: u32, code: u32) {
-        let error = proto::Error { code, message: "no".into(), retry_after_ms: 0 };
+        let error = proto::Error { code, message: "no".into(), ..Default::default() };
         self.write(FLAG_RESPONSE | FLAG_ERROR, operation.number(), id, &error).await;
     }
 
@@ -109,7 +109,7 @@ impl ScriptedServer {
     /// the message is refused.
     async fn ack(&mut self, id: u32, outcomes: &[(u64, u32)]) {
         let refusal = |(at, &(_, code)): (usize, &(u64, u32))| {
-            let error = Some(proto::Error { code, message: "no".into(), retry_after_ms: 0 });
+            let error = Some(proto::Error { code, message: "no".into(), ..Default::default() });
             (code != 0).then_some(proto::SendRefusal { position: at as u32, error })
         };
         let seq_ids: Vec<u64> = outcomes.iter().map(|&(seq, _)| seq).collect();
@@ -537,7 +537,7 @@ async fn pending_requests_get_the_reason_why_the_server_closed() {
         async move { connection.ping().await }
     });
     peer.next().await;
-    let closing = proto::Error { code: 104, message: "too much".into(), retry_after_ms: 0 };
+    let closing = proto::Error { code: 104, message: "too much".into(), ..Default::default() };
     peer.push(Operation::Closing, &closing).await;
     drop(peer);
     let error = within_timeout("a response", waiting).await.unwrap().unwrap_err();

@@ -55,6 +55,7 @@ pub fn error(fault: &RequestError) -> proto::Error {
         code: fault.code.number(),
         message: fault.message.clone(),
         retry_after_ms: fault.retry_after.as_millis() as u64,
+        ..proto::Error::default()
     }
 }
 

@@ -78,7 +78,7 @@ pub fn to_bytes(name: &str, message: &impl Message) -> Bytes {
 
 /// The JSON body of an error response.
 pub fn refusal(error: &proto::Error) -> Json {
-    let proto::Error { code, message, retry_after_ms } = error;
+    let proto::Error { code, message, retry_after_ms, .. } = error;
     json!({"error": {"code": code, "name": code_name(*code), "message": message, "retry_after_ms": retry_after_ms}})
 }
 

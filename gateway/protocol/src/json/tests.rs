@@ -144,7 +144,7 @@ fn content_that_is_removed_or_malformed_is_not_decoded() {
 
 #[test]
 fn an_error_includes_its_code_name_at_any_nesting_depth() {
-    let error = proto::Error { code: 302, message: "you are not a member".into(), retry_after_ms: 0 };
+    let error = proto::Error { code: 302, message: "you are not a member".into(), ..Default::default() };
     let refused = to_json(
         Operation::Send,
         proto::SendReply {

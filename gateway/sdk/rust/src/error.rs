@@ -132,7 +132,7 @@ impl Refusal {
 impl From<&Refusal> for proto::Error {
     fn from(refusal: &Refusal) -> proto::Error {
         let retry_after_ms = refusal.retry_after.as_millis() as u64;
-        proto::Error { code: refusal.number, message: refusal.message.clone(), retry_after_ms }
+        proto::Error { code: refusal.number, message: refusal.message.clone(), retry_after_ms, ..Default::default() }
     }
 }
 
