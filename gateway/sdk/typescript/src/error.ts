@@ -27,15 +27,22 @@ export class SkeinError extends Error {
   readonly number: number;
   /** How long the server asks the client to wait before a retry. */
   readonly retryAfterMs: number;
+  /** With `session_over`: the id of the server's history, which changes with a restore. Undefined if it is unknown. */
+  readonly history: Uint8Array | undefined;
+  /** With `session_over`: whether the account is known to have been deleted. */
+  readonly accountDeleted: boolean;
 
   constructor(
     readonly code: ErrorCode,
     message: string,
     details: { number?: number; retryAfterMs?: number; cause?: unknown } = {},
+    ending?: { history?: Uint8Array; accountDeleted?: boolean },
   ) {
     super(message, "cause" in details ? { cause: details.cause } : {});
     this.number = details.number ?? 0;
     this.retryAfterMs = details.retryAfterMs ?? 0;
+    this.history = ending?.history?.length ? ending.history : undefined;
+    this.accountDeleted = ending?.accountDeleted ?? false;
   }
 
   /** Whether the same request may succeed later. After `slow_mode` the user must send a new message instead. */
@@ -45,10 +52,12 @@ export class SkeinError extends Error {
   }
 }
 
+type Refusal = Pick<proto.Error, "code" | "message" | "retryAfterMs"> & Partial<proto.Error>;
+
 /** Converts an error that the server sent. */
-export function fromRefusal({ code, message, retryAfterMs }: Omit<proto.Error, "$typeName">): SkeinError {
+export function fromRefusal({ code, message, retryAfterMs, ...ending }: Refusal): SkeinError {
   const details = { number: code, retryAfterMs: Number(retryAfterMs) };
-  return new SkeinError(codesByNumber.get(code) ?? "unknown", message, details);
+  return new SkeinError(codesByNumber.get(code) ?? "unknown", message, details, ending);
 }
 
 /** Returns `cause` if it is a `SkeinError`, and otherwise wraps it in one with the given code. */

@@ -15,7 +15,7 @@ export type { HttpRequest, HttpResponse, PlatformOptions, Socket, SocketListener
 export { Kind, isImported, isMessage, targetOf, textOf } from "./records.js";
 export type { PendingFile, PendingMessage } from "./replica/pending.js";
 export type { HistoryPage, HistoryQuery, SearchQuery } from "./replica/queries.js";
-export type { RecordRange } from "./replica/conversation.js";
+export type { RecordRange, RecordsAfterGap } from "./replica/conversation.js";
 export { applyChange } from "./replica/rules.js";
 export type { SearchHit, SearchPage, ServerSearchOptions, StringRange } from "./search.js";
 export { storedTokens } from "./session/credentials.js";

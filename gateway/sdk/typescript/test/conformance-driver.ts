@@ -107,6 +107,12 @@ async function storedMessages({ session, store }: Device, conversation: Uint8Arr
   return page.records.filter(hasText);
 }
 
+async function listStored(device: Device, conversation: Uint8Array): Promise<void> {
+  const texts = (await storedMessages(device, conversation)).map(textOf);
+  const page = await device.session.history(conversation, { limit: 1, storedOnly: true }).catch(() => undefined);
+  write({ event: "stored", texts, has_gap: page?.gapBefore !== undefined });
+}
+
 async function viewOf(device: Device): Promise<SessionView> {
   if (!device.view) await (device.view = new views.SessionView(device.session, device.store)).load();
   return device.view;
@@ -163,10 +169,7 @@ async function run(device: Device, command: Command): Promise<void> {
       return send(device.session, fromHex(command.conversation), { content: command.text, files });
     }
     case "list":
-      return write({
-        event: "stored",
-        texts: (await storedMessages(device, fromHex(command.conversation))).map(textOf),
-      });
+      return listStored(device, fromHex(command.conversation));
     case "list_senders":
       return listSenders(device, fromHex(command.conversation));
     case "list_read":

@@ -20,6 +20,8 @@ export interface MessageItem {
   text: string;
   timeMs: number;
   removed: boolean;
+  /** Whether earlier messages are missing just before this one, until the server's history is repaired. */
+  followsGap?: boolean | undefined;
   /** Only for the user's own messages. */
   delivery: Delivery | "failed" | undefined;
   /** Only for streamed messages. */
@@ -57,6 +59,8 @@ export class Messages {
     if (hasEnded(this.view)) return this.#listUnsent();
     const slice = this.timeline.slice.value;
     const stored = (slice?.rows ?? []).filter(isMessage).map((record) => this.#describeStored(record));
+    const afterGap = stored.find(({ record }) => record && slice?.gapBefore && record.seqId >= slice.gapBefore);
+    if (afterGap) afterGap.followsGap = true;
     const queued = slice?.hasNewer ? [] : this.timeline.queued.value;
     return [...stored, ...queued.map((pending) => this.#describeQueued(pending))];
   }

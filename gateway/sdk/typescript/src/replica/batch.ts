@@ -9,14 +9,16 @@ import * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import { isMessage, targetOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
-import { type RecordRange, StoredConversation, type VerifiedPage } from "./conversation.js";
-import { noteOwnMessages } from "./lost.js";
+import { type RecordRange, type RecordsAfterGap, StoredConversation, type VerifiedPage } from "./conversation.js";
+import { noteOwnWriting } from "./lost.js";
 import { deletePending } from "./pending.js";
 import { SEQ_MAX, cursors, expiries, profiles, reads, receipts, records, rows, spans, unverified } from "./tables.js";
 
 export type Change =
   /** The next record of its conversation. `isEcho` means that it was built from the ack of an own message. */
   | { type: "record"; record: proto.Record; isFirst: boolean; isEcho: boolean }
+  /** Records that follow a gap which begins at `gapFrom`, and which the server cannot read. */
+  | { type: "afterGap"; conversation: Uint8Array; gapFrom: bigint; records: proto.Record[] }
   /** A page of history that ends where the span began, read while the span ended at `spanLast`. */
   | { type: "older"; key: string; records: proto.Record[]; first: bigint; spanFirst: bigint; spanLast: bigint }
   /** The server returns none of these records, which follow the last one. */
@@ -44,6 +46,7 @@ export type Effect =
   | ["profile", proto.Profile]
   | ["receipt", proto.Receipt]
   | ["remove", RecordRange]
+  | ["gap", RecordsAfterGap]
   | ["reset", undefined];
 
 /** One sweep removes at most this many expired messages. */
@@ -88,6 +91,8 @@ export class Batch {
     switch (change.type) {
       case "record":
         return this.#appendRecord(change);
+      case "afterGap":
+        return this.#storeAfterGap(change);
       case "older":
         return this.#prependRecords(change);
       case "skip":
@@ -117,6 +122,21 @@ export class Batch {
     await stored.append(record, isFirst, this.nowMs);
     this.effects.push(["record", record]);
     if (isMessage(record) && stored.isVisible(record, this.nowMs)) this.effects.push(["message", record]);
+    await this.#reportTarget(stored, record);
+  }
+
+  async #storeAfterGap({ conversation, gapFrom, records }: Change & { type: "afterGap" }): Promise<void> {
+    const stored = await this.#load(conversation);
+    await stored.storeAfterGap(gapFrom, records, this.nowMs);
+    if (!stored.row) this.staleRows.add(stored.key);
+    const gapBefore = stored.span?.gapBefore;
+    if (gapBefore === undefined) return;
+    const visible = records.filter((record) => stored.isVisible(record, this.nowMs));
+    this.effects.push(["gap", { conversation, gapBefore, records: visible }]);
+    for (const record of records) await this.#reportTarget(stored, record);
+  }
+
+  async #reportTarget(stored: StoredConversation, record: proto.Record): Promise<void> {
     const target = targetOf(record);
     const changed = target === undefined ? undefined : await stored.getRecord(target);
     if (changed) this.effects.push(["update", changed]);
@@ -174,9 +194,9 @@ export class Batch {
     this.#cursor = create(proto.CursorSchema, { history });
     for (const table of [rows, receipts, reads]) this.transaction.delete(table.under([]));
     const shared = new Map(forks.map((fork) => [toHex(fork.conversation), fork.seqId]));
+    await noteOwnWriting(this.transaction, this.user, shared);
     for (const { conversation: key } of await spans.scan(this.transaction)) {
       const fork = shared.get(key);
-      await noteOwnMessages(this.transaction, this.user, key, fork ?? 0n);
       if (fork === undefined) {
         unverified.delete(this.transaction, [key]);
         this.transaction.delete(records.under([key]));

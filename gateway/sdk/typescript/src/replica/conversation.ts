@@ -6,6 +6,7 @@
 // - An edit's content is stored only with its message and in the row's preview, so a recall removes every version.
 // - When a message is recalled or expires, the stored replies to it lose their quote of its text.
 // - If the span passes over records that may have changed a message, the conversation is marked as unverified.
+// - Records are stored outside the span only after a gap that the server cannot read. The span then grows over them.
 // - A row's counts cover the records up to its `headSeq`.
 
 import { create, equals } from "@bufbuild/protobuf";
@@ -22,6 +23,15 @@ export interface RecordRange {
   conversation: Uint8Array;
   fromSeq: bigint;
   toSeq: bigint;
+}
+
+/** Records that follow a part of the history which the server cannot read. */
+export interface RecordsAfterGap {
+  conversation: Uint8Array;
+  /** The `seqId` of the first stored record after the gap. */
+  gapBefore: bigint;
+  /** Oldest first. */
+  records: proto.Record[];
 }
 
 /** A page of history that was read newest first, from `fromSeq` down. */
@@ -56,6 +66,7 @@ export class StoredConversation {
   async save(): Promise<void> {
     if (this.row && this.#needsRecount) await this.#recount(this.row);
     if (this.row) rows.put(this.transaction, [this.key], this.row);
+    if (this.span?.gapBefore && this.span.gapBefore <= this.span.last) await this.#findGap(this.span);
     if (this.span) spans.put(this.transaction, [this.key], this.span);
   }
 
@@ -67,16 +78,23 @@ export class StoredConversation {
   async append(record: proto.Record, isFirst: boolean, nowMs: number): Promise<void> {
     if (this.span && record.seqId <= this.span.last) return;
     if (!this.span || (isFirst && record.seqId > this.span.last + 1n)) {
-      this.transaction.delete(records.under([this.key]));
-      this.span = { conversation: this.key, first: record.seqId, last: record.seqId };
+      this.transaction.delete(records.between([this.key], 0n, record.seqId));
+      this.span = { ...this.span, conversation: this.key, first: record.seqId, last: record.seqId };
     }
     // The ordinal of an own message is 0 if the session could not work it out.
     const ordinal = record.ordinal === 0n && isCountable(record) ? undefined : record.ordinal;
     this.#passOver(this.span, record.seqId - 1n, ordinal && ordinal - (isCountable(record) ? 1n : 0n));
     Object.assign(this.span, { last: record.seqId, ordinal });
-    await this.#insert(record, nowMs);
-    await this.#changeTarget(record);
-    if (this.row) this.#advanceRow(this.row, record, nowMs);
+    await this.#apply(record, nowMs);
+  }
+
+  /** Stores records that follow a gap, which begins at `gapFrom`. The span stays where it is. */
+  async storeAfterGap(gapFrom: bigint, later: proto.Record[], nowMs: number): Promise<void> {
+    const span = (this.span ??= { conversation: this.key, first: gapFrom, last: gapFrom - 1n });
+    for (const record of later) {
+      if (record.seqId > span.last && !(await this.getRecord(record.seqId))) await this.#apply(record, nowMs);
+    }
+    await this.#findGap(span);
   }
 
   /** Extends the span over records that the server does not return. */
@@ -107,7 +125,7 @@ export class StoredConversation {
     for (const stored of (await this.#scan(page.nextFromSeq + 1n, page.fromSeq)).reverse()) {
       const record = current.get(stored.seqId);
       if (isMessage(stored)) await this.#verifyMessage(stored, record);
-      else if (record && hasLostText(stored, record)) await this.#put(record);
+      else if (record && hasLostText(stored, record)) await this.#update(record);
     }
   }
 
@@ -179,16 +197,17 @@ export class StoredConversation {
 
   /** Drops the records after `fork`, which the server lost in a restore. */
   async truncate(fork: bigint): Promise<void> {
-    if (!this.span || this.span.last <= fork) return;
+    if (!this.span || (this.span.last <= fork && !this.span.gapBefore)) return;
+    const last = min(this.span.last, fork);
     // A lost edit, recall or reaction cannot be undone, so its message is dropped too and read again when needed.
-    let first = min(this.span.first, fork + 1n);
+    let first = min(this.span.first, last + 1n);
     for (const lost of await this.#scan(fork + 1n, SEQ_MAX)) {
       const target = targetOf(lost) ?? 0n;
-      if (target <= fork) first = max(first, target + 1n);
+      if (target <= last) first = max(first, target + 1n);
     }
     this.transaction.delete(records.between([this.key], 0n, first - 1n));
-    this.transaction.delete(records.between([this.key], fork + 1n, SEQ_MAX));
-    this.span = { conversation: this.key, first, last: fork };
+    this.transaction.delete(records.between([this.key], last + 1n, SEQ_MAX));
+    this.span = { conversation: this.key, first, last };
   }
 
   /** Whether a record has neither expired nor been hidden or cleared by the user. */
@@ -205,6 +224,13 @@ export class StoredConversation {
     Object.assign(span, { last, ordinal });
   }
 
+  async #findGap(span: Span): Promise<void> {
+    const [next] = await records.scan(this.transaction, records.between([this.key], span.last + 1n, SEQ_MAX), {
+      limit: 1,
+    });
+    span.gapBefore = next?.seqId;
+  }
+
   #markUnverified(seqId: bigint): void {
     const mark = create(proto.CursorMoveSchema, { conversation: fromHex(this.key), seqId });
     unverified.put(this.transaction, [this.key], mark);
@@ -215,6 +241,12 @@ export class StoredConversation {
     if (!current) await this.remove(stored.seqId, stored.seqId);
     else if (!hasSameState(stored, current)) await this.#update(current);
     if (!current || current.removed) await this.#eraseQuotesOf(stored.seqId);
+  }
+
+  async #apply(record: proto.Record, nowMs: number): Promise<void> {
+    await this.#insert(record, nowMs);
+    await this.#changeTarget(record);
+    if (this.row) this.#advanceRow(this.row, record, nowMs);
   }
 
   async #insert(record: proto.Record, nowMs: number): Promise<void> {

@@ -22,6 +22,8 @@ export interface PendingMessage {
   readonly error?: SkeinError | undefined;
   /** Whether the server certainly lacks the message, so that `editPending` and `cancelPending` are not too late. */
   readonly editable?: boolean | undefined;
+  /** Set for an edit that a restore lost: the `seqId` of the message whose content this replaces when it is sent. */
+  readonly editOf?: bigint | undefined;
   /** The files to attach. `message.extras.media` does not list them. */
   readonly files?: readonly PendingFile[] | undefined;
 }
@@ -44,20 +46,22 @@ export interface PendingEdit {
 const pendingMessages = new Table<PendingMessage>(
   "pending",
   json(
-    ({ id, message, queuedAtMs, error, editable, files }: PendingMessage) => ({
+    ({ id, message, queuedAtMs, error, editable, editOf, files }: PendingMessage) => ({
       id,
       message: base64Encode(toBinary(proto.OutgoingSchema, message)),
       queuedAtMs,
       error: error && { code: error.code, text: error.message, number: error.number, retryAfterMs: error.retryAfterMs },
       editable,
+      editOf: editOf?.toString(),
       files: files?.map((file) => ({ ...file, media: file.media?.toString() })),
     }),
-    ({ id, message, queuedAtMs, error, editable, files }) => ({
+    ({ id, message, queuedAtMs, error, editable, editOf, files }) => ({
       id,
       message: fromBinary(proto.OutgoingSchema, base64Decode(message)),
       queuedAtMs,
       error: error && new SkeinError(error.code, error.text, error),
       editable: editable ?? error !== undefined,
+      ...(editOf !== undefined && { editOf: BigInt(editOf) }),
       files: files?.map((file) => ({ ...file, media: file.media === undefined ? undefined : BigInt(file.media) })),
     }),
   ),
@@ -130,7 +134,7 @@ export async function requeuePending(
   deletePending(transaction, id);
   const files = old.files?.map((file) => ({ ...file, media: undefined }));
   const message = { ...old.message, clientMsgId };
-  return appendPending(transaction, { message, queuedAtMs, editable: true, files }, contents);
+  return appendPending(transaction, { message, queuedAtMs, editable: true, editOf: old.editOf, files }, contents);
 }
 
 /** Ends the time in which a message can be edited, unless another tab has given it files that are not uploaded yet. */

@@ -25,6 +25,8 @@ export interface HistoryPage {
   records: proto.Record[];
   /** Whether there may be older records. Offline, it can be set although `records` is empty. */
   more: boolean;
+  /** Set while the server cannot read the records before this `seqId`, which may be outside the page. */
+  gapBefore?: bigint | undefined;
 }
 
 export interface SearchQuery {
@@ -56,7 +58,12 @@ export async function readPage(
   const found = await records.scan(transaction, range, { reverse: true, limit: limit + 1 });
   const storedFrom = min(before, span?.first ?? (row ? row.headSeq + 1n : SEQ_MAX));
   const more = found.length > limit || storedFrom > max(row?.visibleFrom ?? 0n, 1n);
-  return { records: found.slice(0, limit).reverse(), more, span };
+  return {
+    records: found.slice(0, limit).reverse(),
+    more,
+    span,
+    ...(span?.gapBefore && { gapBefore: span.gapBefore }),
+  };
 }
 
 /** The texts of a message that the server searches too: its content and its preview, depending on its kind. */

@@ -133,13 +133,15 @@ export interface Owner {
   name?: string | undefined;
 }
 
-/** Every record from `first` to `last` that the user can see is stored, and no other. Empty if `first > last`. */
+/** Every record from `first` to `last` that the user can see is stored. Empty if `first > last`. */
 export interface Span {
   conversation: string;
   first: bigint;
   last: bigint;
   /** The number of countable records up to `last`, if it is known. */
   ordinal?: bigint | undefined;
+  /** The first of the records that are stored after `last`, while the server cannot read those in between. */
+  gapBefore?: bigint | undefined;
 }
 
 /** The WebSocket URLs that a server listed. */
@@ -166,17 +168,19 @@ export const owners = new Table(
 export const spans = new Table<Span>(
   "span",
   json(
-    ({ conversation, first, last, ordinal }: Span) => ({
+    ({ conversation, first, last, ordinal, gapBefore }: Span) => ({
       conversation,
       first: String(first),
       last: String(last),
       ordinal: ordinal?.toString(),
+      gapBefore: gapBefore?.toString(),
     }),
-    ({ conversation, first, last, ordinal }) => ({
+    ({ conversation, first, last, ordinal, gapBefore }) => ({
       conversation,
       first: BigInt(first),
       last: BigInt(last),
       ordinal: ordinal === undefined ? undefined : BigInt(ordinal),
+      gapBefore: gapBefore === undefined ? undefined : BigInt(gapBefore),
     }),
   ),
 );

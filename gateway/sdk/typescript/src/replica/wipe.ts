@@ -9,7 +9,7 @@ import { EVERY_KEY, type Owner, gatewayLists, lostMessages, owners, signInCounts
 
 const under = (prefix: string): KeyRange => ({ from: `${prefix}/`, to: `${prefix}0` });
 
-const DRAFTS = under("app/draft");
+export const DRAFTS = under("app/draft");
 const LOST = under("lost");
 /** These lists are in the order of the keys. */
 export const QUEUE = ["counter", "file", "pending"].map(under);

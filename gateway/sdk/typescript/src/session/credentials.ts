@@ -12,8 +12,9 @@ import { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import type { CancelSignal } from "../platform/cancel.js";
+import { noteOwnWriting } from "../replica/lost.js";
 import type { Replica } from "../replica/replica.js";
-import { EVERY_KEY, type Owner, owners, signInCounts, tokens as tokenTable } from "../replica/tables.js";
+import { EVERY_KEY, type Owner, cursors, owners, signInCounts, tokens as tokenTable } from "../replica/tables.js";
 import { QUEUE, keepOnlyUnsent, transactOrRebuild } from "../replica/wipe.js";
 import type { Store, Transaction } from "../store/store.js";
 import { type SessionOptions, checkStore } from "./options.js";
@@ -143,14 +144,14 @@ export class Credentials {
   }
 
   /** What the store must lose when its session ends with this error. After a mere expiry, the user may well return. */
-  lossAfter({ code }: SkeinError): Loss | undefined {
-    if (code === "no_such_user") return "everything";
+  lossAfter({ code, accountDeleted }: SkeinError): Loss | undefined {
+    if (code === "no_such_user" || accountDeleted) return "everything";
     if (code === "session_over" || this.#isAnotherUserPresent) return "received";
     return code === "unauthenticated" ? "tokens" : undefined;
   }
 
-  /** Does nothing, and returns false, if the user has signed in again in another tab. */
-  forget(loss: Loss): Promise<boolean> {
+  /** Does nothing, and returns false, if the user has signed in again in another tab. `history` is the server's. */
+  forget(loss: Loss, history: Uint8Array | undefined): Promise<boolean> {
     return this.replica.write(async (transaction) => {
       const stored = await tokenTable.get(transaction, KEY);
       const isInUse = stored?.accessToken === this.#inUse;
@@ -161,8 +162,11 @@ export class Credentials {
         tokenTable.delete(transaction, KEY);
         const owner = (await owners.get(transaction, ["owner"])) ?? this.replica.owner;
         owners.put(transaction, ["owner"], { ...owner, name: stored.name });
-      } else if (loss === "received") await keepOnlyUnsent(transaction, stored);
-      else transaction.delete(EVERY_KEY);
+      } else if (loss === "received") {
+        const followed = (await cursors.get(transaction, ["session"]))?.history;
+        if (history && followed && toHex(history) !== toHex(followed)) await noteOwnWriting(transaction, stored.user);
+        await keepOnlyUnsent(transaction, stored);
+      } else transaction.delete(EVERY_KEY);
       return true;
     });
   }

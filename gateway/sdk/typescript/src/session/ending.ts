@@ -7,7 +7,7 @@ import type { SkeinError } from "../error.js";
 import { type PendingMessage, listPending, readFile, readFiles } from "../replica/pending.js";
 import type { Replica } from "../replica/replica.js";
 import { EVERY_KEY, owners } from "../replica/tables.js";
-import { transactOrRebuild } from "../replica/wipe.js";
+import { DRAFTS, transactOrRebuild } from "../replica/wipe.js";
 import type { Store, Transaction } from "../store/store.js";
 import type { Credentials } from "./credentials.js";
 import { checkStore } from "./options.js";
@@ -29,6 +29,8 @@ export async function storedUnsent(store: Store): Promise<Unsent | undefined> {
 }
 
 export class Ending {
+  /** The drafts of a deleted account by key. */
+  drafts = new Map<string, Uint8Array>();
   /** The files of a deleted account's offline queue by pending id, which last only as long as the closed session. */
   readonly #handedBack = new Map<number, (Uint8Array | undefined)[]>();
 
@@ -40,8 +42,8 @@ export class Ending {
   /** Removes what must not outlast a session that ended with this error. Returns whether other tabs must end too. */
   async afterError(error: SkeinError): Promise<boolean> {
     const loss = this.credentials.lossAfter(error);
-    if (loss === "everything") await this.replica.read((reader) => this.#takeFiles(reader)).catch(() => undefined);
-    if (!loss || !(await this.credentials.forget(loss)) || loss === "tokens") return false;
+    if (loss === "everything") await this.replica.read((reader) => this.#takeUnsent(reader)).catch(() => undefined);
+    if (!loss || !(await this.credentials.forget(loss, error.history)) || loss === "tokens") return false;
     await this.replica.store.deleteSetAside?.();
     return true;
   }
@@ -50,6 +52,7 @@ export class Ending {
   async signOut(): Promise<void> {
     const { store, owner } = this.replica;
     this.#handedBack.clear();
+    this.drafts = new Map();
     await transactOrRebuild(store, "readwrite", async (transaction) => {
       const user = (await owners.get(transaction, ["owner"]))?.user ?? owner.user;
       if (user === owner.user) transaction.delete(EVERY_KEY);
@@ -69,7 +72,8 @@ export class Ending {
     return this.#handedBack.get(id)?.[index] ?? store.transaction("readonly", read);
   }
 
-  async #takeFiles(transaction: Transaction): Promise<void> {
+  async #takeUnsent(transaction: Transaction): Promise<void> {
+    this.drafts = new Map(await transaction.scan(DRAFTS));
     for (const pending of await listPending(transaction)) {
       this.#handedBack.set(pending.id, await readFiles(transaction, pending));
     }

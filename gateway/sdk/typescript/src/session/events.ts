@@ -3,7 +3,7 @@
 import { checkType } from "../arguments.js";
 import type { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
-import type { RecordRange } from "../replica/conversation.js";
+import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
 import type { TransferProgress } from "../transfer.js";
 
@@ -28,6 +28,8 @@ export interface SessionEvents {
   update: proto.Record;
   /** These records expired, or were hidden, cleared or trimmed. */
   remove: RecordRange;
+  /** Records were stored after a gap that the server cannot read. `message` and `record` follow once it is repaired. */
+  gap: RecordsAfterGap;
   conversation: proto.Conversation;
   /** The profile of a sender, or of the other user of a 1:1, was read for the first time in this session or has changed. */
   profile: proto.Profile;
@@ -49,6 +51,7 @@ export class Emitter {
     record: new Set(),
     update: new Set(),
     remove: new Set(),
+    gap: new Set(),
     conversation: new Set(),
     profile: new Set(),
     pending: new Set(),

@@ -27,7 +27,8 @@ export async function readHistory(
   const fromSeq = end === SEQ_MAX ? 0n : end - 1n;
   const request = { conversation, fromSeq, newestFirst: true, limit: limit - stored.records.length };
   const page = await connection.call("message.history", request).catch((error: unknown) => {
-    if (error instanceof SkeinError && error.temporary) return undefined;
+    if (!(error instanceof SkeinError)) throw error;
+    if (error.temporary || (error.code === "damaged" && stored.records.length > 0)) return undefined;
     throw error;
   });
   if (!page) return stored;
@@ -37,7 +38,7 @@ export async function readHistory(
     const first = page.nextFromSeq + 1n;
     await replica.submit([{ type: "older", key, records, first, spanFirst: span.first, spanLast: span.last }]);
   }
-  return { records: [...records, ...stored.records], more: page.nextFromSeq !== 0n };
+  return { ...stored, records: [...records, ...stored.records], more: page.nextFromSeq !== 0n };
 }
 
 function checkQuery(query: HistoryQuery) {

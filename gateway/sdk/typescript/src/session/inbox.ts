@@ -6,7 +6,8 @@
 // - A record is released only after its predecessor was released or is known to be invisible to the user.
 // - The cursor advances only while no conversation has a gap, so it never passes a record that was not released.
 // - The number of held records is bounded. Beyond the bound, records are dropped and read again from the server.
-// - A gap that cannot be read holds back its own conversation and the cursor, and nothing else.
+// - A gap that cannot be read holds back its own conversation and the cursor, and nothing else. If the server's copy is
+//   damaged, the newest records after it are stored without being released.
 
 import { create } from "@bufbuild/protobuf";
 import { max, min } from "../bigint.js";
@@ -38,6 +39,12 @@ export interface Fill {
   gap: Gap;
 }
 
+interface ReadError {
+  code?: string;
+  temporary: boolean;
+  retryAfterMs: number;
+}
+
 interface Arrival {
   record: proto.Record;
   isEcho: boolean;
@@ -63,6 +70,8 @@ interface Gap {
   retries: number;
   /** How many reads in a row the server has refused. */
   failures: number;
+  /** Set once a read has met damage. The records after it are stored up to `readTo`, and were requested up to `triedTo`. */
+  tail?: { readTo: bigint; triedTo: bigint };
 }
 
 export class Inbox {
@@ -229,9 +238,31 @@ export class Inbox {
   }
 
   /** Handles the refusal of a read, which is repeated after a growing delay. `chance` is a random number in [0, 1). */
-  failed({ gap }: Fill, error: { temporary: boolean; retryAfterMs: number }, nowMs: number, chance: number): void {
+  failed({ gap }: Fill, error: ReadError, nowMs: number, chance: number): void {
+    const readTo = gap.tail?.readTo ?? 0n;
+    if (error.code === "damaged") gap.tail = { readTo, triedTo: readTo };
     gap.failures = Math.max(gap.failures + 1, error.temporary ? 0 : FILL_FAILURES_MAX);
     gap.dueMs = nowMs + Math.max(error.retryAfterMs, backoffMs(gap.failures, chance, READ_BACKOFF_MS_MAX));
+  }
+
+  /** Returns the newest records of a damaged conversation as a range to read, if its head has moved. */
+  takeTail(): Fill | undefined {
+    for (const gap of this.#gaps.values()) {
+      const { key, next, head } = gap.position;
+      if (!gap.tail || gap.tail.triedTo >= head) continue;
+      gap.tail.triedTo = head;
+      const fromSeq = max(max(next, gap.tail.readTo + 1n), head - NEWEST_RECORDS + 1n);
+      return { conversation: fromHex(key), fromSeq, toSeq: head, gap };
+    }
+    return undefined;
+  }
+
+  /** Handles what could be read of a tail, oldest first. */
+  tailRead({ conversation, gap }: Fill, records: proto.Record[]): void {
+    const newest = records.at(-1);
+    if (!newest || !gap.tail || this.#gaps.get(gap.position.key) !== gap) return;
+    gap.tail.readTo = newest.seqId;
+    this.#changes.push({ type: "afterGap", conversation, gapFrom: gap.position.next, records });
   }
 
   /** After the preferred gap comes the shortest that holds back a new message, such as one that the user has sent. */

@@ -102,7 +102,9 @@ export class Outbox {
       bytes += MESSAGE_OVERHEAD_BYTES + toBinary(proto.OutgoingSchema, withMedia(pending)).length;
       // An oversized message forms a batch of its own, so that it is refused instead of stuck.
       const isFull = bytes > limits.frameBytesMax || batch.messages.length >= messagesMax;
-      if (isFull && batch.messages.length > 0) break;
+      // An edit is a request of its own.
+      const hasEdit = (pending.editOf ?? batch.messages[0]?.editOf) !== undefined;
+      if ((isFull || hasEdit) && batch.messages.length > 0) break;
       batch.messages.push(pending);
       this.#taken.add(pending.id);
     }

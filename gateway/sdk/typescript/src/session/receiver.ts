@@ -3,6 +3,7 @@
 // Catch-up brings only the rows, and the missed records are read as gaps. So the list of conversations comes first,
 // other replies do not wait behind megabytes, and a new connection continues after the last page that arrived.
 
+import { max } from "../bigint.js";
 import type { Connection } from "../connection.js";
 import { SkeinError, isInvisible, toSkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
@@ -29,6 +30,7 @@ export class Receiver {
   #connection: Connection | undefined;
   #hasAskedForPreviews = false;
   #hasReportedCaughtUp = false;
+  #isReadingTail = false;
 
   constructor(
     private readonly inbox: Inbox,
@@ -99,6 +101,8 @@ export class Receiver {
     for (let fill; this.#pacer.hasRoom && (fill = this.inbox.takeFill(monotonicMs()));) {
       void this.#fill(connection, fill);
     }
+    const tail = this.#isReadingTail ? undefined : this.inbox.takeTail();
+    if (tail) void this.#readTail(connection, tail);
     const dueMs = this.#pacer.hasRoom ? this.inbox.nextDueMs : Infinity;
     this.#alarm.set(dueMs === Infinity ? undefined : dueMs - monotonicMs());
   }
@@ -124,6 +128,16 @@ export class Receiver {
     if (page) this.listener.received(page.records);
   }
 
+  async #readTail(connection: Connection, tail: Fill): Promise<void> {
+    this.#isReadingTail = true;
+    // After a failure, the next failed read of the gap brings another attempt.
+    const records = await readBackToDamage(connection, tail).catch(() => []);
+    this.#isReadingTail = false;
+    this.inbox.tailRead(tail, records);
+    this.#advance();
+    this.listener.received(records);
+  }
+
   /** Attached rows have no preview. This is tried once, as the reply may be more than a connection lasts to carry. */
   async #readPreviews(connection: Connection): Promise<void> {
     this.#hasAskedForPreviews = true;
@@ -132,4 +146,22 @@ export class Receiver {
     if (!page) return;
     await this.replica.submit(page.conversations.map((row) => ({ type: "row", row })));
   }
+}
+
+/** Reads a range from its end until a record is damaged, and returns the records oldest first. */
+async function readBackToDamage(connection: Connection, range: Fill): Promise<proto.Record[]> {
+  const records: proto.Record[] = [];
+  for (let fromSeq = range.toSeq, size = fromSeq - range.fromSeq + 1n; size > 0n && fromSeq >= range.fromSeq;) {
+    const toSeq = max(range.fromSeq, fromSeq - size + 1n);
+    const request = { conversation: range.conversation, fromSeq, toSeq, limit: Number(size), newestFirst: true };
+    try {
+      const page = await connection.call("message.history", request);
+      records.push(...page.records);
+      fromSeq = page.nextFromSeq > 0n && page.nextFromSeq < fromSeq ? page.nextFromSeq : toSeq - 1n;
+    } catch (error) {
+      if (toSkeinError(error, "disconnected").code !== "damaged") throw error;
+      size /= 2n;
+    }
+  }
+  return records.reverse();
 }

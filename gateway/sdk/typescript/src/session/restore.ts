@@ -1,4 +1,4 @@
-// Finds out which of the user's own messages a restored server has lost.
+// Finds out which of the user's own messages and edits a restored server has lost.
 //
 // A backup has a conversation up to some record. So the search goes from the newest own message back, and ends at the
 // first that the server has.
@@ -21,27 +21,43 @@ export function lostMessageSearch(replica: Replica, clock: ServerClock, queueCha
     step: async (connection, key) => {
       const noted = await replica.read((reader) => lostMessages.scan(reader, lostMessages.under([key])));
       const keptSeq = await findNewestKept(connection, noted);
-      await replica.write((transaction) => handBack(transaction, key, keptSeq, clock.now()));
-      if (noted.some(({ seqId }) => seqId > keptSeq)) await queueChanged();
+      const edited = noted.filter(({ seqId, changes }) => seqId <= keptSeq && changes?.edits);
+      const edits = await findLostEdits(connection, edited);
+      await replica.write((transaction) => handBack(transaction, key, { keptSeq, edits }, clock));
+      if (edits.size > 0 || noted.some(({ seqId }) => seqId > keptSeq)) await queueChanged();
     },
   };
 }
 
 /** The `seqId` of the newest of these messages, which are oldest first, that the server has; 0 if it has none. */
 async function findNewestKept(connection: Connection, messages: proto.Record[]): Promise<bigint> {
+  for await (const [kept] of findKept(connection, messages)) return kept.seqId;
+  return 0n;
+}
+
+/** The `seqId`s of those of these messages of which the server has an earlier version. */
+async function findLostEdits(connection: Connection, messages: proto.Record[]): Promise<Set<bigint>> {
+  const lost = new Set<bigint>();
+  for await (const [stored, current] of findKept(connection, messages)) {
+    const isEarlier = (current.changes?.editedAtMs ?? 0n) < (stored.changes?.editedAtMs ?? 0n);
+    if (isEarlier && !current.removed && toHex(current.content) !== toHex(stored.content)) lost.add(stored.seqId);
+  }
+  return lost;
+}
+
+/** Yields those of these messages that the server has, newest first, each with the server's copy. */
+async function* findKept(connection: Connection, messages: proto.Record[]) {
   for (let newest, left = messages; (newest = left.at(-1));) {
-    const request = {
-      conversation: newest.conversation,
-      fromSeq: newest.seqId,
-      newestFirst: true,
-      limit: PAGE_RECORDS,
-    };
+    const { conversation, seqId: fromSeq } = newest;
+    const request = { conversation, fromSeq, newestFirst: true, limit: PAGE_RECORDS };
     const page = await connection.call("message.history", request).catch(ignoreInvisible);
-    if (!page) break;
-    const ids = new Map(page.records.map(({ seqId, clientMsgId }) => [seqId, toHex(clientMsgId)]));
-    const kept = left.filter(({ seqId, clientMsgId }) => ids.get(seqId) === toHex(clientMsgId)).at(-1);
-    if (kept) return kept.seqId;
+    if (!page) return;
+    for (const current of page.records) {
+      const stored = left.find(
+        ({ seqId, clientMsgId }) => seqId === current.seqId && toHex(clientMsgId) === toHex(current.clientMsgId),
+      );
+      if (stored) yield [stored, current] as const;
+    }
     left = left.slice(0, -1).filter(({ seqId }) => seqId <= page.nextFromSeq);
   }
-  return 0n;
 }

@@ -44,6 +44,8 @@ export interface QueueLimits {
   fileBytes: number;
 }
 
+type Refused = [PendingMessage, SkeinError];
+
 interface Waiter {
   resolve(record: proto.Record): void;
   reject(error: SkeinError): void;
@@ -276,23 +278,34 @@ export class Sender {
   }
 
   async #sendBatch(connection: Connection, batch: SendBatch): Promise<void> {
-    const request = { epoch: batch.epoch, messages: batch.messages.map(withMedia) };
-    const refused: [PendingMessage, SkeinError][] = [];
-    try {
-      const reply = await connection.call("message.send", request);
-      const refusals = new Map(reply.refusals.map(({ position, error }) => [position, error]));
-      batch.messages.forEach((pending, position) => {
-        const refusal = refusals.get(position);
-        if (refusal) refused.push([pending, fromRefusal(refusal)]);
-        else this.listener.acked(pending.id, toRecord(withMedia(pending), this.replica.owner.user, reply, position));
-      });
-    } catch (cause) {
-      for (const pending of batch.messages) refused.push([pending, toSkeinError(cause, "disconnected")]);
-    }
+    const [first] = batch.messages;
+    const sending = first?.editOf ? this.#sendEdit(connection, first) : this.#sendMessages(connection, batch);
+    const refused = await sending.catch((cause: unknown) =>
+      batch.messages.map((pending): Refused => [pending, toSkeinError(cause, "disconnected")]),
+    );
     if (refused.some(([, error]) => error.code === "rate_limited")) this.#outbox.shrinkBelow(batch);
     await Promise.all(refused.map(([pending, error]) => this.#handleRefusal(connection, pending, error)));
     this.#outbox.finish(batch);
     this.#sendBatches();
+  }
+
+  async #sendMessages(connection: Connection, { epoch, messages }: SendBatch): Promise<Refused[]> {
+    const reply = await connection.call("message.send", { epoch, messages: messages.map(withMedia) });
+    const refusals = new Map(reply.refusals.map(({ position, error }) => [position, error]));
+    const refused: Refused[] = [];
+    messages.forEach((pending, position) => {
+      const refusal = refusals.get(position);
+      if (refusal) refused.push([pending, fromRefusal(refusal)]);
+      else this.listener.acked(pending.id, toRecord(withMedia(pending), this.replica.owner.user, reply, position));
+    });
+    return refused;
+  }
+
+  async #sendEdit(connection: Connection, pending: PendingMessage): Promise<Refused[]> {
+    const { conversation, clientMsgId: requestId, content, extras } = withMedia(pending);
+    await connection.call("message.edit", { conversation, seqId: pending.editOf, requestId, content, extras });
+    await this.discard(pending.id);
+    return [];
   }
 
   async #handleRefusal(connection: Connection, pending: PendingMessage, error: SkeinError): Promise<void> {

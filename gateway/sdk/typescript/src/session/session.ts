@@ -196,10 +196,16 @@ export class Session {
    * a temporary failure, for up to `requestTimeoutMs`. To send messages, use `send` instead.
    */
   async call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
-    const reply = await this.#link.call(operation, toRequest(operation, request));
+    const checked = toRequest(operation, request);
+    const reply = await this.#link.call(operation, checked);
     // A new 1:1 has no record yet that would bring its row.
     if (operation === "conversation.open") {
       await this.#replica.submit([{ type: "row", row: clone(proto.ConversationSchema, reply as proto.Conversation) }]);
+    }
+    // No record tells which earlier ones the server has hidden.
+    const { field, conversation } = checked as proto.RemoveContent;
+    if (operation === "group.remove_content" && field.startsWith("group.")) {
+      await this.#replica.submit([{ type: "outdated", key: toHex(conversation) }]);
     }
     return reply;
   }
@@ -244,6 +250,11 @@ export class Session {
   /** The content of `files[index]` of a message in the offline queue. It can also be read from a closed session. */
   pendingFile(id: number, index: number): Promise<Uint8Array | undefined> {
     return this.#ending.readFile(id, index);
+  }
+
+  /** The entries that were under `app/draft/`, once the session has closed because its account no longer exists. */
+  deletedDrafts(): ReadonlyMap<string, Uint8Array> {
+    return this.#ending.drafts;
   }
 
   /**
@@ -442,6 +453,9 @@ export class Session {
     this.#housekeeper.committed(commit);
     if (commit.hasUnverified) this.#verifier.wake();
     if (changes.some(({ type }) => type === "history")) this.#lostMessages.wake();
+    // A restore changes the queued edits. Only the store can fail here, and that ends the session.
+    const mayChangeEdits = effects.some(([event]) => event === "reset") && this.pending().some(({ editOf }) => editOf);
+    if (mayChangeEdits) this.#reloadQueue().catch(() => undefined);
     for (const [event, value] of effects) this.#emit(event, value);
     this.#streams.committed(effects);
     if (queueChanged) this.#announceQueue();

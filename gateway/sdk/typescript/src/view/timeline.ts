@@ -8,7 +8,7 @@ import { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import { targetOf } from "../records.js";
-import type { RecordRange } from "../replica/conversation.js";
+import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
 import { applyChange } from "../replica/rules.js";
 import type { Session } from "../session/session.js";
@@ -29,6 +29,8 @@ export interface Slice {
   lastSeq: bigint;
   hasOlder: boolean;
   hasNewer: boolean;
+  /** Set while the server cannot read the records before this `seqId`. Mark the gap above the first row from there on. */
+  gapBefore?: bigint | undefined;
 }
 
 /** Fetches a page, and returns how the page changes the slice. */
@@ -67,7 +69,10 @@ export class Timeline {
       return view.pending.value.filter(({ message }) => isHere(message) && !stored.has(toHex(message.clientMsgId)));
     });
     this.unsubscribers = [
-      session.on("record", (record) => isHere(record) && this.change((slice) => this.applyRecord(slice, record))),
+      session.on("record", (record) => {
+        if (isHere(record)) this.applyReleased(record);
+      }),
+      session.on("gap", (gap) => isHere(gap) && this.applyGap(gap)),
       session.on("update", (message) => isHere(message) && this.change((slice) => replaceRow(slice, message))),
       session.on("remove", (range) => isHere(range) && this.change((slice) => removeRange(slice, range))),
       session.on("reset", () => this.jumpToNewest()),
@@ -160,7 +165,7 @@ export class Timeline {
   private async fetchPage(before?: bigint): Promise<Slice> {
     const [newest] = (await this.session.history(this.conversation, { limit: 1 })).records;
     const hasNewer = before !== undefined && before <= (newest?.seqId ?? 0n);
-    const { records, more } = await this.session.history(this.conversation, { before, limit: PAGE_RECORDS });
+    const { records, more, gapBefore } = await this.session.history(this.conversation, { before, limit: PAGE_RECORDS });
     if (records.length === 0 && more) throw new SkeinError("disconnected", "these records are not on this device");
     return {
       rows: records.map(unwrapSystemMessage).filter((record) => isShown(record, this.session.now())),
@@ -168,6 +173,7 @@ export class Timeline {
       lastSeq: hasNewer ? before - 1n : (records.at(-1)?.seqId ?? 0n),
       hasOlder: more,
       hasNewer,
+      gapBefore,
     };
   }
 
@@ -175,6 +181,23 @@ export class Timeline {
     this.load?.missed.push(change);
     const slice = this.slice.peek();
     if (slice) this.slice.value = change(slice);
+  }
+
+  /** A record from beyond the slice's gap means that the gap is filled, so the rows before it are loaded again. */
+  private applyReleased(record: proto.Record): void {
+    const { gapBefore, firstSeq = 0n, lastSeq = 0n } = this.slice.peek() ?? {};
+    const isFilled = gapBefore !== undefined && record.seqId >= gapBefore;
+    this.change((slice) => this.applyRecord(isFilled ? dropBeforeGap(slice, gapBefore) : slice, record));
+    if (!isFilled) return;
+    this.retry();
+    if (firstSeq <= gapBefore && gapBefore <= lastSeq) this.loadOlder();
+  }
+
+  private applyGap({ gapBefore, records }: RecordsAfterGap): void {
+    this.change((slice) =>
+      records.reduce<Slice>((longer, record) => this.applyRecord(longer, record), { ...slice, gapBefore }),
+    );
+    if (!this.slice.peek()) this.retry();
   }
 
   /** The session's `update` event covers only stored messages, so the slice applies edits and recalls itself. */
@@ -213,6 +236,12 @@ function join(older: Slice, newer: Slice): Slice {
   return { ...newer, rows, firstSeq: older.firstSeq, hasOlder: older.hasOlder };
 }
 
+function dropBeforeGap(slice: Slice, firstSeq: bigint): Slice {
+  if (firstSeq <= slice.firstSeq || firstSeq > slice.lastSeq) return { ...slice, gapBefore: undefined };
+  const rows = slice.rows.filter((row) => row.seqId >= firstSeq);
+  return { ...slice, rows, firstSeq, hasOlder: true, gapBefore: undefined };
+}
+
 function dropOldest(slice: Slice): Slice {
   if (slice.rows.length <= ROWS_MAX) return slice;
   const rows = slice.rows.slice(-ROWS_MAX);
@@ -233,7 +262,9 @@ function replaceRow(slice: Slice, message: proto.Record): Slice {
     // The same version of a reply loses its quote's text when the quoted message is removed.
     return countEdits(message) === countEdits(row) && !row.removed ? { ...row, extras: message.extras } : row;
   };
-  return { ...slice, rows: slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row)) };
+  const rows = slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row));
+  // A change of a group has no row once a moderator has hidden it.
+  return { ...slice, rows: rows.filter((row) => row !== message || isShown(row, 0)) };
 }
 
 function removeRange(slice: Slice, { fromSeq, toSeq }: RecordRange): Slice {

@@ -2,10 +2,10 @@
 //
 // The web client's tests use this file too, so it imports only Node's modules.
 
-import { type ChildProcess, type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
+import { type ChildProcess, type ChildProcessWithoutNullStreams, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync } from "node:fs";
-import { rm } from "node:fs/promises";
+import { cp, readFile, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
@@ -14,7 +14,7 @@ const START_TIMEOUT_MS = 120_000;
 export class NodeProcess {
   /** The HTTP listener's port. The first start chooses it, and it stays the same across restarts. */
   port = 0;
-  protected readonly directory = mkdtempSync(join(tmpdir(), "skein-node-"));
+  protected directory = mkdtempSync(join(tmpdir(), "skein-node-"));
   #child: ChildProcess | undefined;
 
   protected constructor(
@@ -38,8 +38,48 @@ export class NodeProcess {
     this.port = await readHttpPort(child).finally(() => clearTimeout(timeout));
   }
 
-  async kill(): Promise<void> {
-    if (this.#child?.kill("SIGKILL")) await once(this.#child, "exit");
+  async kill(signal: NodeJS.Signals = "SIGKILL"): Promise<void> {
+    if (this.#child?.kill(signal)) await once(this.#child, "exit");
+  }
+
+  /** Runs a `skein` command with the admin key, and returns its output. */
+  runAsAdmin(command: string[], input = ""): string {
+    const options = { input, encoding: "utf8", stdio: "pipe" } as const;
+    return execFileSync(this.binary, [...command, "--data-dir", this.directory], options).trim();
+  }
+
+  /** Saves a backup, and returns a function that replaces the node with one restored from it. */
+  backUp(): () => Promise<void> {
+    const [saved, backup] = [this.directory, join(this.directory, "test-backup")];
+    this.runAsAdmin(["backup", "save", backup]);
+    return async () => {
+      await this.kill();
+      this.directory = `${saved}-restored`;
+      this.runAsAdmin(["backup", "restore", backup]);
+      await cp(join(saved, "keys"), join(this.directory, "keys"), { recursive: true });
+      await rm(saved, { recursive: true });
+      await this.start();
+    };
+  }
+
+  /** Seals the records, and corrupts the largest segment. Returns a function that repairs it. Both restart the node. */
+  async damageHistory(): Promise<() => Promise<void>> {
+    this.runAsAdmin(["shard", "seal", "--all"]);
+    await this.kill("SIGTERM");
+    await this.start();
+    const names = (await readdir(this.directory, { recursive: true })).filter((name) => name.endsWith(".segment"));
+    const paths = names.map((name) => join(this.directory, name));
+    const sizes = await Promise.all(paths.map(async (path) => (await stat(path)).size));
+    const path = paths[sizes.indexOf(Math.max(...sizes))] ?? "";
+    const intact = await readFile(path);
+    const damaged = intact.map((byte, index) => (index === intact.length >> 1 ? ~byte : byte));
+    // The file is never shortened, because the node may have mapped it.
+    await writeFile(path, damaged, { flag: "r+" });
+    return async () => {
+      await this.kill("SIGTERM");
+      await writeFile(path, intact, { flag: "r+" });
+      await this.start();
+    };
   }
 
   /** Kills the node, and deletes its data. */
