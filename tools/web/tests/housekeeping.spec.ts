@@ -36,6 +36,7 @@ for (const [size, options] of SIZES) {
     await bob.button("Devices").click();
     const devices = bob.list("Devices");
     await expect(devices.first()).toContainText(/This device.*Chrom.* on \w/);
+    await expect(devices.first()).toContainText(/Connected from 127\.0\.0\.1Signed in: .*\d/);
     // Creating the demo account may have begun a session too.
     const count = (await older.call<{ sessions: unknown[] }>("account.sessions")).sessions.length;
     await expect(devices).toHaveCount(count);

@@ -132,3 +132,30 @@ test("a user pins messages, reports abuse and bans a member", async ({ server, s
     await alice.button("Back").click();
   });
 });
+
+test("an admin removes a member's nickname, reaction and message, and the announcement", async ({ server, signIn }) => {
+  const [aliceApi, bob] = await Promise.all([server.signIn("alice"), server.signIn("bob")]);
+  const conversation = await aliceApi.createGroup("Hiking", [bob]);
+  const seq_id = await aliceApi.send(conversation, "Bring water");
+  await aliceApi.call("group.announce", { conversation, text: "rude notice" });
+  await bob.call("group.nickname", { conversation, nickname: "rude name" });
+  await bob.call("message.react", { conversation, seq_id, reaction: "rude" });
+  await bob.send(conversation, "rude text");
+  const alice = await signIn("alice");
+  await alice.page.evaluate(axe.source);
+  await alice.openChat("Hiking");
+
+  await alice.actOnMessage("rude text", "Recall");
+  await alice.submitDialog("Recall");
+  await alice.actOnMessage("Bring water", "Who reacted");
+  await expect(alice.button("Remove the reaction rude of rude name")).toBeVisible();
+  await checkScreen(alice.page, "desktop-remove-reaction");
+  await alice.submitDialog("Remove the reaction rude of rude name");
+  await alice.button("Details").click();
+  await alice.actOnPerson("bob", "Remove nickname");
+  await alice.submitDialog("Remove nickname");
+  await alice.button("Remove content").click();
+  await alice.submitDialog("Remove");
+  await expect(alice.page.getByRole("main")).not.toContainText("rude");
+  expect(JSON.stringify(await bob.call("message.history", { conversation }))).not.toContain("rude");
+});

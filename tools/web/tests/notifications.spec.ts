@@ -12,8 +12,11 @@ import type { User } from "./support/user.ts";
 
 const ALLOWED = { permissions: ["notifications"] };
 
+/** Signs bob in, and turns notifications on with an endpoint at this path of the push service. */
+type Subscribe = (path: string) => Promise<{ bob: User; page: Page; bobApi: Api; writeToBob: () => Promise<unknown> }>;
+
 /** The node has a Web Push provider, whose only push service is on loopback and lists its requests. `/gone` has expired. */
-const test = base.extend<{ service: { url: string; paths: string[] } }>({
+const test = base.extend<{ service: { url: string; paths: string[] }; subscribe: Subscribe }>({
   // eslint-disable-next-line no-empty-pattern -- Playwright reads a fixture's needs from this pattern.
   service: async ({}, use) => {
     const server = createServer(({ url }, response) => {
@@ -30,6 +33,20 @@ const test = base.extend<{ service: { url: string; paths: string[] } }>({
       "push.providers.web.kind": "webpush",
       "push.providers.web.subject": "mailto:ops@example.org",
       "push.providers.web.hosts": service.url,
+    }),
+  subscribe: ({ server, service, signIn }, use) =>
+    use(async (path) => {
+      const [aliceApi, bobApi, bob] = await Promise.all([
+        server.signIn("alice"),
+        server.signIn("bob"),
+        signIn("bob", ALLOWED),
+      ]);
+      await offerEndpoint(bob.page, service.url + path);
+      await bob.openChat("welcome");
+      await acceptOffer(bob);
+      await expect.poll(() => listProviders(bobApi)).toEqual(["web"]);
+      const writeToBob = async () => aliceApi.send(await aliceApi.openDirect("bob"), "are you there?");
+      return { bob, page: bob.page, bobApi, writeToBob };
     }),
 });
 
@@ -69,17 +86,13 @@ test("a notification is raised once across tabs, and goes when it is read or rec
   expect(await listRaised()).toEqual(["alice: the code is 4711", "carol: lunch?"]);
 });
 
-test("the browser subscribes to Web Push, follows a new key, and unsubscribes", async ({ server, service, signIn }) => {
-  const [bobApi, bob] = await Promise.all([server.signIn("bob"), signIn("bob", ALLOWED)]);
-  const { page } = bob;
-  await offerEndpoint(page, `${service.url}/bob`);
+test("the browser subscribes to Web Push, follows a new key, and unsubscribes", async ({
+  server,
+  service,
+  subscribe,
+}) => {
+  const { bob, page, bobApi, writeToBob } = await subscribe("/bob");
   const readKey = () => page.evaluate(() => localStorage.getItem("test.push-key"));
-  const listProviders = async () =>
-    (await bobApi.call<{ woken: { provider: string }[] }>("device.list")).woken.map(({ provider }) => provider);
-  await bob.openChat("welcome");
-  await acceptOffer(bob);
-  await expect.poll(listProviders).toEqual(["web"]);
-
   const key = await readKey();
   await page.evaluate(() => localStorage.setItem("test.push-key", "4,1,2,3"));
   await page.reload();
@@ -87,15 +100,14 @@ test("the browser subscribes to Web Push, follows a new key, and unsubscribes", 
 
   await bob.openTab("Settings");
   await page.getByRole("switch", { name: "Notifications" }).click();
-  await expect.poll(listProviders).toEqual([]);
+  await expect.poll(() => listProviders(bobApi)).toEqual([]);
   expect(await readKey()).toBeNull();
   await page.getByRole("switch", { name: "Notifications" }).click();
-  await expect.poll(listProviders).toEqual(["web"]);
+  await expect.poll(() => listProviders(bobApi)).toEqual(["web"]);
 
   // The server accepts what the browser has registered, and pushes to it once the app is closed.
   await closeApp(page, bobApi);
-  const aliceApi = await server.signIn("alice");
-  await aliceApi.send(await aliceApi.openDirect("bob"), "are you there?");
+  await writeToBob();
   await expect.poll(() => service.paths.length).toBeGreaterThan(0);
 
   await page.goto(server.url);
@@ -103,48 +115,27 @@ test("the browser subscribes to Web Push, follows a new key, and unsubscribes", 
   await bob.button("Sign out").click();
   await bob.submitDialog("Sign out");
   await expect.poll(readKey).toBeNull();
-  await expect.poll(listProviders).toEqual([]);
+  await expect.poll(() => listProviders(bobApi)).toEqual([]);
 });
 
-test("a subscription that the push service has ended is replaced", async ({ server, service, signIn }) => {
-  const [aliceApi, bobApi, bob] = await Promise.all([
-    server.signIn("alice"),
-    server.signIn("bob"),
-    signIn("bob", ALLOWED),
-  ]);
-  const { page } = bob;
-  const countRegistered = async () => (await bobApi.call<{ woken: unknown[] }>("device.list")).woken.length;
+test("a subscription that the push service has ended is replaced", async ({ server, service, subscribe }) => {
+  const { page, bobApi, writeToBob } = await subscribe("/gone");
   const readEndpoint = () => page.evaluate(() => localStorage.getItem("test.push-subscribed"));
-  await offerEndpoint(page, `${service.url}/gone`);
-  await bob.openChat("welcome");
-  await acceptOffer(bob);
-  await expect.poll(countRegistered).toBe(1);
   await offerEndpoint(page, `${service.url}/new`);
   await closeApp(page, bobApi);
-  await aliceApi.send(await aliceApi.openDirect("bob"), "are you there?");
-  await expect.poll(countRegistered).toBe(0);
+  await writeToBob();
+  await expect.poll(() => listProviders(bobApi)).toEqual([]);
 
   await page.goto(server.url);
-  await expect.poll(countRegistered).toBe(1);
+  await expect.poll(() => listProviders(bobApi)).toEqual(["web"]);
   expect(await readEndpoint()).toBe(`${service.url}/new`);
 });
 
 test("the worker registers a subscription that the browser has replaced while the app is closed", async ({
-  server,
   service,
-  signIn,
+  subscribe,
 }) => {
-  const [aliceApi, bobApi, bob] = await Promise.all([
-    server.signIn("alice"),
-    server.signIn("bob"),
-    signIn("bob", ALLOWED),
-  ]);
-  const { page } = bob;
-  const countRegistered = async () => (await bobApi.call<{ woken: unknown[] }>("device.list")).woken.length;
-  await offerEndpoint(page, `${service.url}/gone`);
-  await bob.openChat("welcome");
-  await acceptOffer(bob);
-  await expect.poll(countRegistered).toBe(1);
+  const { page, bobApi, writeToBob } = await subscribe("/gone");
   const [key, keys] = await page.evaluate(() =>
     ["key", "keys"].map((name) => localStorage.getItem(`test.push-${name}`)),
   );
@@ -163,7 +154,7 @@ test("the worker registers a subscription that the browser has replaced while th
   })`);
   expect(usedKey).toBe(key);
   await closeApp(page, bobApi);
-  await aliceApi.send(await aliceApi.openDirect("bob"), "are you there?");
+  await writeToBob();
   await expect.poll(() => service.paths).toContain("/new");
 });
 
@@ -246,6 +237,10 @@ test("a click opens a window if the app's tab cannot be focused", async ({ serve
   })`);
   expect(opened).toBe(`${server.url}/#/${"a".repeat(32)}`);
 });
+
+async function listProviders(api: Api): Promise<string[]> {
+  return (await api.call<{ woken: { provider: string }[] }>("device.list")).woken.map(({ provider }) => provider);
+}
 
 /** The server pushes only once it has seen the connection end. */
 async function closeApp(page: Page, api: Api): Promise<void> {

@@ -2,6 +2,7 @@
 
 import { expect, SIZES, test } from "./support/fixtures.ts";
 import { saveScreen } from "./support/screen.ts";
+import type { User } from "./support/user.ts";
 
 test("a reply and an edit survive another chat and a reload, and all tabs share them", async ({ server, signIn }) => {
   const bobApi = await server.signIn("bob");
@@ -86,8 +87,7 @@ test("a queued message is edited or cancelled, and signing out asks before it de
   const alice = await signIn("alice");
   const { page } = alice;
   await alice.startChat("bob");
-  await page.context().setOffline(true);
-  await expect(alice.offlineBanner).toBeVisible();
+  await alice.goOffline();
   for (const text of ["at sevn", "never mind", "bring the map"]) await alice.send(text);
   await alice.message("never mind").getByRole("button", { name: "Cancel sending" }).click();
   await alice.message("at sevn").getByRole("button", { name: "Edit" }).click();
@@ -116,8 +116,7 @@ test("unsent messages and drafts outlast the end of a session", async ({ server,
   const [aliceApi, alice] = await Promise.all([server.signIn("alice"), signIn("alice")]);
   const { page } = alice;
   await alice.startChat("bob");
-  await page.context().setOffline(true);
-  await expect(alice.offlineBanner).toBeVisible();
+  await alice.goOffline();
   await alice.composer.fill("written in a tunnel");
   await alice.composer.press("Enter");
   await alice.composer.fill("half a thought");
@@ -137,39 +136,25 @@ test("unsent messages and drafts outlast the end of a session", async ({ server,
 
 test("an edit that cannot be saved without the server stays in the composer", async ({ server, signIn }) => {
   const alice = await signIn("alice");
-  await alice.startChat("bob");
-  await alice.send("at sevn");
-  await expect(alice.mark("at sevn")).toHaveAccessibleName("Sent");
-  await alice.actOnMessage("at sevn", "Edit");
-  await alice.composer.fill("at seven");
+  await beginEdit(alice);
   await server.kill();
   await expect(alice.offlineBanner).toBeVisible();
   await alice.composer.press("Enter");
   await server.start();
   await alice.page.reload();
-  await expect(alice.page.getByRole("status").filter({ hasText: "at sevn" })).toBeVisible();
-  await expect(alice.composer).toHaveValue("at seven");
-  await alice.composer.press("Enter");
-  await expect(alice.message("at seven")).toContainText("edited");
+  await finishEdit(alice);
 });
 
 test("an edit that the server has not answered comes back after a reload", async ({ signIn }) => {
   const alice = await signIn("alice");
-  await alice.startChat("bob");
-  await alice.send("at sevn");
-  await expect(alice.mark("at sevn")).toHaveAccessibleName("Sent");
-  await alice.actOnMessage("at sevn", "Edit");
-  await alice.composer.fill("at seven");
+  await beginEdit(alice);
   // The network loses the request.
   await alice.page.evaluate(() => void (WebSocket.prototype.send = () => undefined));
   await alice.composer.press("Enter");
   await expect(alice.composer).toHaveValue("");
   await expect.poll(() => alice.listStored("app/draft/edit/")).toHaveLength(1);
   await alice.page.reload();
-  await expect(alice.page.getByRole("status").filter({ hasText: "at sevn" })).toBeVisible();
-  await expect(alice.composer).toHaveValue("at seven");
-  await alice.composer.press("Enter");
-  await expect(alice.message("at seven")).toContainText("edited");
+  await finishEdit(alice);
   await expect.poll(() => alice.listStored("app/draft/edit/")).toEqual([]);
   await expect(alice.composer).toHaveValue("");
 });
@@ -228,3 +213,44 @@ test("a full storage is named as the cause, and the text stays in the composer",
   await expect(page.locator(".connection")).toContainText("could not save to its storage");
   await expect(alice.composer).toHaveValue("no room for this");
 });
+
+test("deleting a chat deletes its unsent messages, its draft and its chosen files", async ({ server, signIn }) => {
+  const [bobApi, alice] = await Promise.all([server.signIn("bob"), signIn("alice")]);
+  const conversation = await bobApi.openDirect("alice");
+  await bobApi.send(conversation, "hello");
+  await alice.openChat("bob");
+  await alice.send("long ".repeat(20_000));
+  await expect(alice.timeline.getByRole("img", { name: "Not sent" })).toBeVisible();
+  await alice.composer.fill("half a thought");
+  const other = await alice.duplicateTab();
+  await other.chooseFiles("Attach files", { name: "notes.txt", mimeType: "text/plain", buffer: Buffer.from("map") });
+  await expect.poll(() => alice.listStored("app/draft/bytes/")).toHaveLength(1);
+
+  await alice.button("Details").click();
+  await alice.button("Delete chat").click();
+  await expect(alice.list("This also deletes 1 unsent message:")).toHaveCount(1);
+  await alice.submitDialog("Delete chat");
+  for (const prefix of ["pending/", "app/draft/files/", "app/draft/bytes/"])
+    expect(await alice.listStored(prefix)).toEqual([]);
+  await bobApi.send(conversation, "again");
+  await alice.openChat("bob");
+  await expect(alice.texts).toHaveText(["again"]);
+  await expect(alice.composer).toHaveValue("");
+});
+
+/** Sends a text with a typing error to bob, and corrects it in the composer. */
+async function beginEdit(alice: User): Promise<void> {
+  await alice.startChat("bob");
+  await alice.send("at sevn");
+  await expect(alice.mark("at sevn")).toHaveAccessibleName("Sent");
+  await alice.actOnMessage("at sevn", "Edit");
+  await alice.composer.fill("at seven");
+}
+
+/** Expects the correction back in the composer, and saves it. */
+async function finishEdit(alice: User): Promise<void> {
+  await expect(alice.page.getByRole("status").filter({ hasText: "at sevn" })).toBeVisible();
+  await expect(alice.composer).toHaveValue("at seven");
+  await alice.composer.press("Enter");
+  await expect(alice.message("at seven")).toContainText("edited");
+}

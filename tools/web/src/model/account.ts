@@ -1,7 +1,7 @@
 // Everything that belongs to the signed-in user: the SDK's view of the session, and what only this app needs.
 
 import { computed, effect, signal } from "@preact/signals";
-import type { Session, Store } from "skein-client";
+import { toHex, type PendingMessage, type proto, type Session, type Store } from "skein-client";
 import { Friendship, SessionView } from "skein-client/view";
 import { t } from "../i18n/index.ts";
 import { DraftFiles } from "./draft-files.ts";
@@ -37,6 +37,19 @@ export class Account extends SessionView {
     this.uploads = new Uploads(session);
     this.playback = new Playback(session, this.media);
     this.exchangePresence();
+  }
+
+  listUnsent({ conversation }: proto.Conversation): PendingMessage[] {
+    return this.pending.value.filter(({ message }) => toHex(message.conversation) === toHex(conversation));
+  }
+
+  /** Deletes a conversation for the user, with all that they have written in it on this device and not sent. */
+  async deleteChat(row: proto.Conversation): Promise<void> {
+    const id = toHex(row.conversation);
+    await this.conversations.delete(row);
+    await Promise.all(this.listUnsent(row).map((pending) => this.session.discard(pending.id)));
+    this.recordings.delete(id);
+    await Promise.all([this.drafts.delete(id), this.draftFiles.delete(id)]);
   }
 
   /** Reports this device's presence on each connection, and watches the presence of friends and peers. */

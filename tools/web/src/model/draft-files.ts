@@ -66,6 +66,15 @@ export class DraftFiles {
     return undefined;
   }
 
+  /** Deletes all drafts of a conversation, whichever tab holds them. */
+  async delete(conversation: string): Promise<void> {
+    const range = under(`${SUMMARIES}/${conversation}`);
+    await Promise.all([...this.held].flatMap(([key, draft]) => (key.startsWith(range.from) ? draft.discard() : [])));
+    await this.store.transaction("readwrite", async (transaction) => {
+      for (const [key] of await transaction.scan(range)) deleteDraft(transaction, key);
+    });
+  }
+
   private hold(key: string, locked: Promise<() => void>, isNew: boolean): FileDraft {
     const draft = new FileDraft(this.store, key, locked, isNew, () => this.held.delete(key));
     this.held.set(key, draft);
@@ -132,10 +141,7 @@ export class FileDraft {
   /** Deletes it, because it was sent or is not wanted. Does nothing once the session has ended. */
   async discard(): Promise<void> {
     this.change(async () => {
-      await this.store.transaction("readwrite", (transaction) => {
-        transaction.delete(this.key);
-        transaction.delete(under(bytesPrefix(this.key)));
-      });
+      await this.store.transaction("readwrite", (transaction) => deleteDraft(transaction, this.key));
       this.release();
     });
     await this.changes;
@@ -177,6 +183,11 @@ export class FileDraft {
 export function under(prefix: string): KeyRange {
   // "0" is the character after "/".
   return { from: `${prefix}/`, to: `${prefix}0` };
+}
+
+function deleteDraft(transaction: Transaction, key: string): void {
+  transaction.delete(key);
+  transaction.delete(under(bytesPrefix(key)));
 }
 
 async function readDraft(transaction: Transaction, key: string): Promise<Omit<Recovered, "draft"> | undefined> {

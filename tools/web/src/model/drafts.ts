@@ -62,6 +62,12 @@ export class Drafts {
     await Promise.all([this.setText(id, ""), this.setSubject(id, undefined)]);
   }
 
+  /** Deletes a conversation's draft, and the edits that wait to return to its composer. */
+  async delete(id: string): Promise<void> {
+    await this.store.transaction("readwrite", (transaction) => transaction.delete(under(`${EDITS}/${id}`)));
+    await this.clear(id);
+  }
+
   /** Frees the composer, and keeps its edit in the store until `send` has succeeded. After a failure, it returns there. */
   async submitEdit(id: string, edit: { seqId: bigint; text: string }, send: () => Promise<void>): Promise<void> {
     const key = editKey(id, edit.seqId);
@@ -113,4 +119,15 @@ export class Drafts {
     const seqId = this.subject(id)?.seqId ?? -1n;
     if (fromSeq <= seqId && seqId <= toSeq) await this.setSubject(id, undefined);
   }
+}
+
+/** Returns what the user has typed, from the entries under `app/draft/`: drafts, edits and the captions of files. */
+export function listDraftTexts(entries: ReadonlyMap<string, Uint8Array>): string[] {
+  return [...entries].flatMap(([key, bytes]) => {
+    if (key.startsWith("app/draft/bytes/")) return [];
+    const stored = new TextDecoder().decode(bytes);
+    if (key.startsWith(EDITS)) return stored;
+    const draft = JSON.parse(stored) as string | { text?: string; caption?: string } | null;
+    return (typeof draft === "string" ? draft : (draft?.text ?? draft?.caption)) || [];
+  });
 }

@@ -46,7 +46,7 @@ function watchMessages(account: Account): () => void {
   const waiting = signal<proto.Record[]>([]);
   // What arrives while the app starts is old news.
   let started = false;
-  const stopRecords = session.on("record", (record) => {
+  function onRecord(record: proto.Record) {
     const message = findNews(record);
     const isHere = (other: proto.Record) => toHex(other.conversation) === toHex(record.conversation);
     if (record.recalled) {
@@ -57,7 +57,9 @@ function watchMessages(account: Account): () => void {
       if (isSilent(account, message) && !isWatched(message)) return;
       waiting.value = [...waiting.value.filter((other) => !isHere(other)), message].slice(-WAITING_MAX);
     }
-  });
+  }
+  const stopRecords = session.on("record", onRecord);
+  const stopGaps = session.on("gap", ({ records }) => records.forEach(onRecord));
   const stopAlerts = effect(() => {
     if (connection.value === undefined) return;
     started = true;
@@ -70,6 +72,7 @@ function watchMessages(account: Account): () => void {
   });
   return () => {
     stopRecords();
+    stopGaps();
     stopAlerts();
   };
 }

@@ -5,6 +5,7 @@ import { Session, storedTokens, storedUnsent, type proto } from "skein-client";
 import { baseUrl, storeName } from "../base.ts";
 import { hasCode } from "../errors.ts";
 import { Account } from "../model/account.ts";
+import { listDraftTexts } from "../model/drafts.ts";
 import { rewriteUrl } from "../model/media.ts";
 import { unsubscribeFromPush } from "../model/push.ts";
 import { navigate } from "../route.ts";
@@ -43,7 +44,7 @@ export async function resumeSession(): Promise<void> {
     const store = await openStore();
     if (await storedTokens(store)) return await openSession();
     const left = await storedUnsent(store);
-    ended = left && { name: left.user.name, unsent: left.pending, isDeleted: false };
+    ended = left && { name: left.user.name, unsent: left.pending, drafts: [], isDeleted: false };
   } catch (error) {
     console.error("cannot open the stored session", error);
   }
@@ -63,7 +64,8 @@ async function openSession(tokens?: proto.Tokens): Promise<void> {
     const ended = {
       name: session.user.name,
       unsent: session.pending(),
-      isDeleted: hasCode(status.error, "no_such_user"),
+      drafts: listDraftTexts(session.deletedDrafts()),
+      isDeleted: hasCode(status.error, "no_such_user") || status.error?.accountDeleted === true,
     };
     screen.value = { name: "signIn", ended: status.error && ended };
   });

@@ -12,6 +12,8 @@ import { UnsentMessages } from "./unsent.tsx";
 export interface EndedSession {
   name: string;
   unsent: PendingMessage[];
+  /** The drafts that were deleted with the account. */
+  drafts: string[];
   /** Whether the account is gone, so that the messages can never be sent. */
   isDeleted: boolean;
 }
@@ -25,6 +27,7 @@ export function SignIn({ ended, onTokens }: SignInProps) {
   const registering = useSignal(false);
   // The server does not announce that it needs an invite code, so the field appears after its first refusal.
   const needsInvite = useSignal(false);
+  const unsentCount = ended ? ended.unsent.length + ended.drafts.length : 0;
 
   async function submit(read: (field: string) => string) {
     const credentials = { name: read("name").trim(), password: read("password") };
@@ -57,14 +60,13 @@ export function SignIn({ ended, onTokens }: SignInProps) {
         <img src="./icon.svg" alt="" width={56} height={56} />
         <h1>{registering.value ? t().registerTitle : t().signInTitle}</h1>
         {ended && !registering.value && <p class="muted">{t().sessionEnded}</p>}
-        {ended && ended.unsent.length > 0 && (
+        {ended && unsentCount > 0 && (
           <UnsentMessages
             heading={
-              ended.isDeleted
-                ? t().unsentAreLost(ended.unsent.length)
-                : t().unsentAreKept(ended.unsent.length, isolate(ended.name))
+              ended.isDeleted ? t().unsentAreLost(unsentCount) : t().unsentAreKept(unsentCount, isolate(ended.name))
             }
             messages={ended.unsent}
+            drafts={ended.drafts}
           />
         )}
         <Field label={t().username} name="name" autocomplete="username" required />

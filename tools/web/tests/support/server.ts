@@ -1,6 +1,5 @@
 // A real development node, with the accounts alice, bob and carol, and their group "welcome".
 
-import { execFileSync } from "node:child_process";
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import { NodeProcess } from "../../../../gateway/sdk/typescript/test/support/launcher.ts";
@@ -17,12 +16,6 @@ export class Server extends NodeProcess {
   /** Creates a service key, to act as an application's backend. */
   createBackend(scopes: string): Api {
     return new Api(this.url, this.runAsAdmin(["service-key", "create", "test", "--scope", scopes]));
-  }
-
-  /** Runs a `skein` command with the admin key, and returns its output. */
-  runAsAdmin(command: string[], input = ""): string {
-    const options = { input, encoding: "utf8", stdio: "pipe" } as const;
-    return execFileSync(BINARY, [...command, "--data-dir", this.directory], options).trim();
   }
 
   /** Creates a bot of `owner`, and acts as it. */

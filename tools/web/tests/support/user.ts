@@ -96,6 +96,11 @@ export class User {
     }, focused);
   }
 
+  async goOffline(): Promise<void> {
+    await this.page.context().setOffline(true);
+    await expect(this.offlineBanner).toBeVisible();
+  }
+
   async openTab(name: "Chats" | "Contacts" | "Settings"): Promise<void> {
     await this.page.getByRole("navigation").getByRole("button", { name }).click();
   }

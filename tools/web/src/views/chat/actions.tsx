@@ -39,11 +39,15 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
     return { emoji, label: t().reactWith(emoji), run: () => toggleReaction(account, message, emoji) };
   });
   const react = () => pickEmoji(t().moreReactions, anchor, (emoji) => toggleReaction(account, message, emoji));
-  const showReactors = () => openDialog(<ReactorsDialog message={message} />);
+  const showReactors = () => openDialog(<ReactorsDialog message={message} moderates={active && moderates} />);
   const copy = () => reportFailure(navigator.clipboard.writeText(text).then(() => showToast(t().copied)));
   const forward = () => openDialog(<ForwardDialog message={message} />);
   const recall = () =>
-    confirmAction(t().recall, t().recallQuestion, () => session.call("message.recall", { conversation, seqId }));
+    confirmAction(t().recall, t().recallQuestion, () =>
+      message.sender === me
+        ? session.call("message.recall", { conversation, seqId })
+        : session.call("group.remove_content", { field: "message", conversation, seqId }),
+    );
   const hide = () =>
     confirmAction(t().hideMessage, t().hideMessageQuestion, () =>
       session.call("message.hide", { conversation, seqId }),

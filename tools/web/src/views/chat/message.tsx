@@ -35,14 +35,16 @@ interface RowProps {
   chat: ChatState;
   record: proto.Record;
   previous?: proto.Record;
+  followsGap: boolean;
   startsUnread: boolean;
 }
 
-export function TimelineRow({ chat, record, previous, startsUnread }: RowProps) {
+export function TimelineRow({ chat, record, previous, followsGap, startsUnread }: RowProps) {
   const timeMs = Number(record.sentAtMs);
   const startsDay = !previous || !isSameDay(Number(previous.sentAtMs), timeMs);
   const continuesRun =
     !startsDay &&
+    !followsGap &&
     !startsUnread &&
     isMessage(previous) &&
     previous.sender === record.sender &&
@@ -51,6 +53,7 @@ export function TimelineRow({ chat, record, previous, startsUnread }: RowProps) 
   const { newMessages } = t();
   return (
     <>
+      {followsGap && <p class="notice danger">{t().historyGap}</p>}
       {startsDay && <p class="divider">{formatDay(timeMs)}</p>}
       {startsUnread && <p class="divider unread">{newMessages}</p>}
       {isMessage(record) ? <Message chat={chat} record={record} first={!continuesRun} /> : <Notice record={record} />}
@@ -195,6 +198,7 @@ export function PendingRow({ chat, pending, first }: { chat: ChatState; pending:
   return (
     <article class={first ? "message own first" : "message own"}>
       <div class="bubble">
+        {pending.editOf !== undefined && <span class="label">{t().queuedEdit}</span>}
         <MessageContent chat={chat} message={message} sender={me} />
         <span class="meta">
           <time>{formatTime(queuedAtMs)}</time>

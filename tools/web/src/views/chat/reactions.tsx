@@ -1,11 +1,12 @@
 // The reactions under a message, and who gave them. The server is asked for the names only when the user wants them.
 
 import { useSignal } from "@preact/signals";
+import { X } from "lucide-preact";
 import { useEffect } from "preact/hooks";
 import type { proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
-import { Dialog } from "../../ui/dialog.tsx";
+import { closeDialog, Dialog } from "../../ui/dialog.tsx";
 import { FormError } from "../../ui/form.tsx";
 import { Spinner } from "../../ui/layout.tsx";
 import { reportFailure } from "../../ui/toast.tsx";
@@ -33,8 +34,10 @@ export function toggleReaction({ session }: Account, message: proto.Record, reac
   reportFailure(session.call("message.react", { conversation, seqId, reaction, remove }));
 }
 
-export function ReactorsDialog({ message: { conversation, seqId } }: { message: proto.Record }) {
-  const { session } = useAccount();
+/** A user who `moderates` the group can remove each reaction. */
+export function ReactorsDialog({ message, moderates }: { message: proto.Record; moderates: boolean }) {
+  const { conversation, seqId } = message;
+  const { session, people } = useAccount();
   const pages = useSignal<proto.ReactorList[]>([]);
   const error = useSignal<unknown>();
   const after = pages.value.at(-1)?.nextAfter;
@@ -48,6 +51,11 @@ export function ReactorsDialog({ message: { conversation, seqId } }: { message: 
     );
   }
 
+  async function remove(user: bigint, reaction: string) {
+    await session.call("group.remove_content", { field: "message.reaction", conversation, seqId, user, reaction });
+    closeDialog();
+  }
+
   useEffect(loadPage, []);
   return (
     <Dialog title={t().whoReacted}>
@@ -57,7 +65,21 @@ export function ReactorsDialog({ message: { conversation, seqId } }: { message: 
           .map(({ user, reactions }) => (
             <li key={user} class="row">
               <Person user={user} conversation={conversation} />
-              <bdi>{reactions.join(" ")}</bdi>
+              {moderates ? (
+                <span class="reactions">
+                  {reactions.map((reaction) => (
+                    <button
+                      key={reaction}
+                      aria-label={t().removeReaction(reaction, people.displayName(user, conversation))}
+                      onClick={() => void remove(user, reaction).catch((cause: unknown) => (error.value = cause))}
+                    >
+                      <bdi>{reaction}</bdi> <X size={12} />
+                    </button>
+                  ))}
+                </span>
+              ) : (
+                <bdi>{reactions.join(" ")}</bdi>
+              )}
             </li>
           ))}
       </ul>

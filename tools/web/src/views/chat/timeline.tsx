@@ -27,6 +27,7 @@ export function TimelineView({ chat }: { chat: ChatState }) {
     (row) => unreadAfter !== undefined && row.seqId > unreadAfter && isMessage(row) && row.sender !== me,
   );
   const showsUnread = slice && unreadAfter !== undefined && (slice.firstSeq <= unreadAfter + 1n || !slice.hasOlder);
+  const afterGap = slice?.gapBefore && rows.find((row) => row.seqId >= slice.gapBefore!);
   // The composer lists the messages that have files.
   const queued = timeline.queued.value.filter(({ files }) => !files);
   return (
@@ -51,6 +52,7 @@ export function TimelineView({ chat }: { chat: ChatState }) {
               chat={chat}
               record={record}
               previous={rows[index - 1]}
+              followsGap={record === afterGap}
               startsUnread={showsUnread === true && record === firstUnread}
             />
           ))}

@@ -1,7 +1,7 @@
 // The details of a 1:1 or a group, with the actions that the user's role allows.
 
 import { BellOff, Camera, Eraser, LogOut, Megaphone, Pencil, Pin, Tag, Trash2, Unplug } from "lucide-preact";
-import { toHex, type proto } from "skein-client";
+import type { proto } from "skein-client";
 import { canManage, isGroup, isMuted, Role } from "skein-client/view";
 import { t } from "../../i18n/index.ts";
 import { navigate } from "../../route.ts";
@@ -15,9 +15,11 @@ import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
 import { listContactActions, UserIdentity } from "../person.tsx";
 import { makeGroupReport } from "../report.tsx";
+import { UnsentMessages } from "../unsent.tsx";
 import { BansButton } from "./bans.tsx";
 import { JoiningSettings, JoinRequests } from "./joining.tsx";
 import { Members } from "./members.tsx";
+import { RemoveContentButton } from "./removal.tsx";
 
 /** The latest time that the server stores for the end of a mute. */
 const FOREVER_MS = BigInt(Number.MAX_SAFE_INTEGER);
@@ -102,20 +104,26 @@ function ConversationSwitches({ row }: Props) {
 }
 
 function Removals({ row }: Props) {
-  const { conversations, drafts } = useAccount();
+  const { conversations } = useAccount();
   const clear = () => confirmAction(t().clearChat, t().clearChatQuestion, () => conversations.clear(row));
-  const question = isGroup(row.conversation) && row.active ? t().deleteGroupChatQuestion : t().deleteChatQuestion;
-  const remove = () =>
-    confirmAction(t().deleteChat, question, async () => {
-      await conversations.delete(row);
-      await drafts.clear(toHex(row.conversation));
-      navigate({});
-    });
+  const remove = () => openDialog(<DeleteChatDialog row={row} />);
   return (
     <Section>
       <RowButton icon={Eraser} label={t().clearChat} danger onClick={clear} />
       <RowButton icon={Trash2} label={t().deleteChat} danger onClick={remove} />
     </Section>
+  );
+}
+
+function DeleteChatDialog({ row }: Props) {
+  const account = useAccount();
+  const unsent = account.listUnsent(row);
+  const remove = () => account.deleteChat(row).then(() => navigate({}));
+  return (
+    <FormDialog title={t().deleteChat} submitLabel={t().deleteChat} destructive onSubmit={remove}>
+      <p>{isGroup(row.conversation) && row.active ? t().deleteGroupChatQuestion : t().deleteChatQuestion}</p>
+      {unsent.length > 0 && <UnsentMessages heading={t().unsentGoWithChat(unsent.length)} messages={unsent} />}
+    </FormDialog>
   );
 }
 
@@ -135,6 +143,7 @@ function GroupEditing({ row }: Props) {
       />
       <JoiningSettings row={row} joining={conversations.group(row)?.joining} />
       <BansButton conversation={row.conversation} />
+      <RemoveContentButton conversation={row.conversation} />
     </Section>
   );
 }

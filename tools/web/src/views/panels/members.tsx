@@ -15,6 +15,7 @@ import { useAccount } from "../context.ts";
 import { listContactActions, makeChatAction, Person, PersonMenuButton } from "../person.tsx";
 import { UserPicker, useUserChoice } from "../user-picker.tsx";
 import { makeBanAction } from "./bans.tsx";
+import { makeNicknameRemoval } from "./removal.tsx";
 
 export function Members({ row }: { row: proto.Conversation }) {
   const account = useAccount();
@@ -68,6 +69,7 @@ function listMemberActions(account: Account, row: proto.Conversation, { user, ro
     isOwner && role === Role.ADMIN && { icon: ShieldOff, label: t().dismissAdmin, run: setAdmin(false) },
     isOwner && { icon: Crown, label: t().makeOwner, run: transfer },
     ...listContactActions(account, user, conversation),
+    canManage(conversations.group(row)) && makeNicknameRemoval(account, conversation, user),
     mayKick && { icon: UserRoundX, label: t().removeMember, danger: true, run: kick },
     mayKick && makeBanAction(conversation, user),
   ];
