@@ -61,6 +61,8 @@ mod tests {
             client: "a browser".into(),
             since: TimeMs(5),
             in_background: true,
+            address: None,
+            signed_in: TimeMs(0),
         }
     }
 

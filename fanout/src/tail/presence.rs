@@ -7,6 +7,7 @@
 //! - A subscription to a user's presence (a watch) expires unless it is renewed, so a watcher who disconnects leaves no
 //!   state behind.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +42,12 @@ pub struct Device {
     pub since: TimeMs,
     /// Whether the app is in the background.
     pub in_background: bool,
+    /// The client's address, behind any trusted proxies. `None` if its gateway is of an earlier release.
+    #[doc(hidden)]
+    pub address: Option<IpAddr>,
+    /// When the device's session began, or 0 if that is unknown.
+    #[doc(hidden)]
+    pub signed_in: TimeMs,
 }
 
 /// All presence information known to this node.
@@ -184,6 +191,8 @@ mod tests {
             client: String::new(),
             since: TimeMs(connection),
             in_background: false,
+            address: None,
+            signed_in: TimeMs(0),
         })
     }
 

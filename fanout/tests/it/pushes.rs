@@ -154,6 +154,8 @@ impl World {
             client: String::new(),
             since: TimeMs(0),
             in_background: false,
+            address: None,
+            signed_in: TimeMs(0),
         };
         self.tails.presences().come(user, Arc::new(device));
         connection

@@ -115,6 +115,8 @@ async fn a_device_ends_with_its_source_and_a_source_with_its_replica() {
         client: String::new(),
         since: TimeMs(1),
         in_background: false,
+        address: None,
+        signed_in: TimeMs(0),
     };
     let (presences, tablet) = (world.tails.presences(), ConnectionId(902));
     presences.come(ann, old.adopt_device(ann, &device(PHONE)));

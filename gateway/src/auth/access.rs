@@ -69,6 +69,9 @@ pub struct Claims {
     /// Identifies the administrator or the service key that minted the token. 0 if the token does not say.
     #[doc(hidden)]
     pub minter: u32,
+    /// When the token's session began, or when a token without a session was minted. 0 if the token does not say.
+    #[doc(hidden)]
+    pub signed_in: TimeMs,
     /// Expiry time. A connection is closed when its token expires.
     pub expires: TimeMs,
 }

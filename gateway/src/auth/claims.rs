@@ -74,4 +74,8 @@ pub struct TokenClaims {
     /// Only in a refresh token that answered a late retry: a random number, on which the next secret depends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub branch: Option<u64>,
+    /// Tokens of a sign-in session only: when it began, in Unix seconds. Each refresh passes it on.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub auth_time: Option<u64>,
 }

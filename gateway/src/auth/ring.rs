@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use ed25519_dalek::pkcs8::EncodePrivateKey;
-use fanout::service::{KeyGrant, Named, RefreshToken};
+use fanout::service::{KeyGrant, Named, RefreshToken, SessionGrant};
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use logstore::id::{TimeMs, UserId};
 use skein_protocol::scope::Scopes;
@@ -140,25 +140,27 @@ impl KeyRing {
 
     /// Issues a refresh token for a session.
     pub fn issue_refresh(&self, bearer: &RefreshBearer, now: TimeMs, expires: TimeMs) -> String {
-        self.issue_refresh_on_branch(bearer, 0, now, expires)
+        self.signer.sign(Purpose::Refresh, TokenSubject::of_refresh(bearer), now, expires)
     }
 
-    /// Like `issue_refresh`, with a value for [`RefreshToken::branch`].
-    pub(super) fn issue_refresh_on_branch(
-        &self,
-        bearer: &RefreshBearer,
-        branch: u64,
-        now: TimeMs,
-        expires: TimeMs,
-    ) -> String {
+    /// Issues the access token for a session that was opened or refreshed.
+    pub(super) fn issue_granted_access(&self, grant: &SessionGrant, now: TimeMs, expires: TimeMs) -> String {
         let subject = TokenSubject {
-            branch: Some(branch).filter(|branch| *branch != 0),
-            sub: bearer.user.to_string(),
-            session: Some(bearer.session.to_string()),
-            secret: Some(URL_SAFE_NO_PAD.encode(bearer.secret)),
+            sub: grant.user.to_string(),
+            name: grant.name.clone(),
+            session: Some(grant.session.to_string()),
+            signed_in: grant.signed_in,
             ..TokenSubject::default()
         };
-        self.signer.sign(Purpose::Refresh, subject, now, expires)
+        self.signer.sign(Purpose::Access, subject, now, expires)
+    }
+
+    /// Issues the refresh token for a session that was opened or refreshed.
+    pub(super) fn issue_granted_refresh(&self, grant: &SessionGrant, now: TimeMs, expires: TimeMs) -> String {
+        let SessionGrant { user, session, secret, branch, signed_in, .. } = *grant;
+        let branch = Some(branch).filter(|branch| *branch != 0);
+        let subject = TokenSubject::of_refresh(&RefreshBearer { user, session, secret });
+        self.signer.sign(Purpose::Refresh, TokenSubject { branch, signed_in, ..subject }, now, expires)
     }
 }
 
@@ -174,6 +176,18 @@ pub(super) struct TokenSubject {
     pub minter: Option<u32>,
     pub secret: Option<String>,
     pub branch: Option<u64>,
+    pub signed_in: TimeMs,
+}
+
+impl TokenSubject {
+    fn of_refresh(bearer: &RefreshBearer) -> TokenSubject {
+        TokenSubject {
+            sub: bearer.user.to_string(),
+            session: Some(bearer.session.to_string()),
+            secret: Some(URL_SAFE_NO_PAD.encode(bearer.secret)),
+            ..TokenSubject::default()
+        }
+    }
 }
 
 /// The private half of a key, which signs tokens.
@@ -207,6 +221,7 @@ impl Signer {
             minter: subject.minter,
             secret: subject.secret,
             branch: subject.branch,
+            auth_time: Some(subject.signed_in.0 / 1000).filter(|seconds| *seconds != 0),
         };
         jsonwebtoken::encode(&header, &claims, &self.key).expect("Ed25519 signing cannot fail")
     }

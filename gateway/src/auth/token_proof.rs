@@ -113,8 +113,8 @@ impl ProofKeys {
         if !is_ours || is_over {
             return Err(TokenError);
         }
-        let (user, expires) = (UserId(user), TimeMs(expires));
-        let claims = Claims { user, name: String::new(), role, session, sign_outs, minted: 0, minter: 0, expires };
+        let (user, name, signed_in, expires) = (UserId(user), String::new(), TimeMs(0), TimeMs(expires));
+        let claims = Claims { user, name, role, session, sign_outs, minted: 0, minter: 0, signed_in, expires };
         if role_byte != MINTED_ROLE {
             return Ok(claims);
         }

@@ -12,7 +12,7 @@ use skein_protocol::service_scope::ServiceScopes;
 
 use super::access::{Claims, Issued, Tokens, Verifier};
 use super::ring::{KeyRing, TokenSubject};
-use super::verifying::{PublicKeys, RefreshBearer, TokenError};
+use super::verifying::{PublicKeys, TokenError};
 
 /// The node's keys and the configured token lifetimes.
 pub struct NodeTokens {
@@ -74,20 +74,13 @@ impl Tokens for NodeTokens {
     }
 
     fn issue(&self, grant: &SessionGrant, now: TimeMs) -> Issued {
-        let bearer = RefreshBearer { user: grant.user, session: grant.session, secret: grant.secret };
         let expires = grant.expires.min(TimeMs(now.0 + self.lifetime_max.as_millis() as u64));
         let access_expires = expiry_after(self.access_lifetime, now);
         Issued {
             user: grant.user,
             name: grant.name.clone(),
-            access_token: self.ring.load().issue_access(
-                grant.user,
-                &grant.name,
-                Some(grant.session),
-                now,
-                access_expires,
-            ),
-            refresh_token: self.ring.load().issue_refresh_on_branch(&bearer, grant.branch, now, expires),
+            access_token: self.ring.load().issue_granted_access(grant, now, access_expires),
+            refresh_token: self.ring.load().issue_granted_refresh(grant, now, expires),
             access_expires,
         }
     }
@@ -166,12 +159,20 @@ mod tests {
     fn a_session_gets_an_access_and_a_refresh_token_with_the_right_claims() {
         let tokens = tokens();
         let expires = TimeMs(NOW.0 + 1_000_000);
-        let grant =
-            SessionGrant { user: UserId(7), name: "alice".into(), session: 3, secret: [4; 32], expires, branch: 0 };
+        let grant = SessionGrant {
+            user: UserId(7),
+            name: "alice".into(),
+            session: 3,
+            secret: [4; 32],
+            expires,
+            branch: 0,
+            signed_in: TimeMs(5_400),
+        };
         let issued = tokens.issue(&grant, NOW);
         let claims = tokens.verify(&issued.access_token, NOW).unwrap();
         assert_eq!((claims.user, claims.role, claims.session), (UserId(7), Role::User, 3));
-        assert_eq!(claims.expires, issued.access_expires);
+        assert_eq!((claims.signed_in, claims.expires), (TimeMs(5_000), issued.access_expires));
+        assert_eq!(tokens.read_refresh(&issued.refresh_token, NOW).unwrap().signed_in, TimeMs(5_000));
         assert_eq!(tokens.verify_refresh(&issued.refresh_token, NOW), Ok((UserId(7), 3, [4; 32])));
     }
 
@@ -185,6 +186,7 @@ mod tests {
             secret: [4; 32],
             expires: TimeMs(u64::MAX),
             branch: 9,
+            signed_in: TimeMs(0),
         };
         let token = tokens.issue(&grant, NOW).refresh_token;
         assert!(tokens.verify_refresh(&token, TimeMs(NOW.0 + 86_399_000)).is_ok());

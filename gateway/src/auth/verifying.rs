@@ -100,6 +100,7 @@ impl VerifyingRing {
             branch: claims.branch.unwrap_or(0),
             expired_after_ms: is_expired(&claims, now).then(|| claims.exp.saturating_sub(claims.iat) * 1000),
             issued: TimeMs(claims.iat.saturating_mul(1000)),
+            signed_in: TimeMs(claims.auth_time.unwrap_or(0).saturating_mul(1000)),
         })
     }
 
@@ -144,7 +145,9 @@ fn caller_claims(purpose: Purpose, claims: TokenClaims) -> Result<Claims, TokenE
     let is_minted = role == Role::User && session == 0;
     let minted = if is_minted { Credential::minted_id(expires, xxh3_64(claims.jti.as_bytes())) } else { 0 };
     let minter = claims.minter.unwrap_or(0);
-    Ok(Claims { user, role, session, sign_outs, minted, minter, expires, name: claims.name })
+    let signed_in = if is_minted { claims.iat } else { claims.auth_time.unwrap_or(0) };
+    let signed_in = TimeMs(signed_in.saturating_mul(1000));
+    Ok(Claims { user, role, session, sign_outs, minted, minter, signed_in, expires, name: claims.name })
 }
 
 fn is_expired(claims: &TokenClaims, now: TimeMs) -> bool {

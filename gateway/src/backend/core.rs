@@ -77,7 +77,7 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// The cluster's history id, which identifies one timeline of its data. A restore starts a new one.
     fn history(&self) -> HistoryId;
 
-    /// What clients need to subscribe to Web Push, if the core nodes have such a provider.
+    /// The Web Push parameters for clients, if the core nodes have such a provider.
     fn web_push(&self) -> Option<WebPush>;
 
     /// The newest shard table that the gateway knows. [`super::GatewayHandle::shards_split`] follows each change.

@@ -5,10 +5,14 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use fanout::service::{ConversationSummary, ErasureStatus, FoundConversation, MembersPage, ReadersPage, Swept};
+use fanout::service::{
+    ConversationSummary, ErasureStatus, FoundConversation, MembersPage, ReadersPage, Swept, is_account_deleted,
+};
 use fanout::tail::{Device, DeviceClass, GatewayId, Hint};
 use fanout::{Code, Extras, RequestError};
-use logstore::id::{ConnectionId, ConversationId, ConversationName, LogIndex, SeqId, ShardId, TimeMs, UserId};
+use logstore::id::{
+    ConnectionId, ConversationId, ConversationName, HistoryId, LogIndex, SeqId, ShardId, TimeMs, UserId,
+};
 use logstore::{BodyPlace, Manifest};
 use prost::Message;
 use sequencer::state::{MembershipBody, RecallBody, Role, SignalBody};
@@ -270,6 +274,14 @@ pub(crate) fn conversation_of_piece(operation: Operation, body: &[u8]) -> Option
     conversation_id(&<proto::StreamRef as prost::Message>::decode(body).ok()?.conversation).ok()
 }
 
+/// Encodes an error for a client. The end of a session comes with the facts that decide what the device keeps.
+pub(crate) fn client_error(fault: &RequestError, history: HistoryId) -> proto::Error {
+    if fault.code != Code::SessionOver {
+        return error(fault);
+    }
+    proto::Error { history: id_bytes(history.0), account_deleted: is_account_deleted(fault), ..error(fault) }
+}
+
 /// Converts a connected device to its protobuf message.
 pub fn device(device: &Device) -> proto::Device {
     proto::Device {
@@ -279,7 +291,9 @@ pub fn device(device: &Device) -> proto::Device {
         since_ms: device.since.0,
         background: device.in_background,
         connection: device.connection.0,
-        ..proto::Device::default()
+        this_one: false,
+        address: device.address.map(|address| address.to_string()).unwrap_or_default(),
+        signed_in_ms: device.signed_in.0,
     }
 }
 
@@ -293,6 +307,8 @@ pub fn device_of(device: proto::Device, gateway: GatewayId) -> Device {
         client: device.client,
         since: TimeMs(device.since_ms),
         in_background: device.background,
+        address: device.address.parse().ok(),
+        signed_in: TimeMs(device.signed_in_ms),
     }
 }
 

@@ -15,6 +15,7 @@ mod before_send;
 mod bot;
 mod client;
 mod contact;
+mod device_list;
 mod end_to_end;
 mod entries_per_frame;
 mod explain;

@@ -4,12 +4,14 @@ use std::net::SocketAddr;
 
 use fanout::Code;
 use gateway::wire::operation::Operation;
-use gateway::wire::proto;
+use gateway::wire::{convert, proto};
 use logstore::id::{ConversationId, UserId};
+use serde_json::json;
 use skein_test_support::wait_for;
 use tokio::net::TcpStream;
 
 use crate::external_login::Issuer;
+use crate::raw::http::post;
 use crate::raw::{Raw, hello, leader_of, register, start_with};
 use crate::standalone_gateway::{any, gateway_of};
 use crate::token_renewal::{HOUR_MS, admin_token, mint, renew};
@@ -154,5 +156,61 @@ async fn a_connection_that_is_signed_out_while_it_catches_up_is_closed() {
     admin.call::<proto::AccountReply>(Operation::EndSessions, &request).await.unwrap();
     assert_eq!(phone.closing().await.map(|error| error.code), Some(Code::SessionOver.number()));
     drop((phone, admin));
+    node.drain().await;
+}
+
+/// Collects the errors that a device meets in each way after `end` has ended its session.
+async fn errors_after(server: SocketAddr, tokens: &proto::Tokens, end: impl Future) -> Vec<proto::Error> {
+    let mut attached = add_device(server, &tokens.access_token, "phone").await;
+    let mut unattached = connect(server).await;
+    unattached.hello(hello(&tokens.access_token)).await;
+    end.await;
+    let find = proto::FindUsers::default();
+    let refused = async || unattached.call::<proto::FoundUsers>(Operation::FindUsers, &find).await.err();
+    let refresh = proto::Refresh { refresh_token: tokens.refresh_token.clone() };
+    vec![
+        wait_for("a request to be refused", refused).await,
+        unattached.closing().await.unwrap(),
+        attached.closing().await.unwrap(),
+        connect(server)
+            .await
+            .call::<proto::HelloReply>(Operation::Hello, &hello(&tokens.access_token))
+            .await
+            .unwrap_err(),
+        connect(server).await.call::<proto::Tokens>(Operation::Refresh, &refresh).await.unwrap_err(),
+    ]
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_session_names_the_history_and_says_whether_the_account_was_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |config| config.core.listen = Some(any())).await;
+    let gateway = gateway_of(vec![node.gateways_addr().unwrap()]).await;
+    let (admin, history) = (admin_token(&node), node.sequencer().history().0);
+    let check = async |server, name: &str, operation: &str| {
+        let (tokens, is_deleted) = (register(&node, name).await, operation == "account.delete");
+        let user = json!({"user": tokens.user.to_string()});
+        let end = async { assert_eq!(post(&node, operation, &admin, user).await.status, 200) };
+        for (way, error) in errors_after(server, &tokens, end).await.into_iter().enumerate() {
+            let expected = (Code::SessionOver.number(), convert::id_bytes(history), is_deleted);
+            assert_eq!((error.code, error.history, error.account_deleted), expected, "{name}, way {way}");
+        }
+        for (request, body) in
+            [("user.find", json!({})), ("account.refresh", json!({"refresh_token": tokens.refresh_token}))]
+        {
+            let error = post(&node, request, &tokens.access_token, body).await.json["error"].take();
+            assert_eq!(error["history"], format!("{history:032x}"), "{name}, {request}");
+            assert_eq!(error["account_deleted"], is_deleted, "{name}, {request}");
+        }
+    };
+    tokio::join!(
+        check(node.client_addr(), "ada", "account.delete"),
+        check(node.client_addr(), "ben", "account.disable"),
+        check(gateway.client_addr(), "cleo", "account.delete"),
+        check(gateway.client_addr(), "dan", "admin.end_sessions"),
+    );
+    let other = post(&node, "user.find", "x.y.z", json!({})).await.json;
+    assert_eq!((&other["error"]["name"], other["error"].get("history")), (&json!("unauthenticated"), None));
+    gateway.drain().await;
     node.drain().await;
 }

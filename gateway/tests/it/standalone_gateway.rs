@@ -47,8 +47,13 @@ async fn start_node_with_roles(roles: Vec<RoleName>, dir: &Path, listen: SocketA
 }
 
 pub async fn gateway_of(cores: Vec<SocketAddr>) -> GatewayNode {
+    gateway_with(cores, |_| {}).await
+}
+
+pub async fn gateway_with(cores: Vec<SocketAddr>, change: impl FnOnce(&mut Config)) -> GatewayNode {
     let mut config = Config { listen: any(), http: any(), roles: vec![RoleName::Gateway], ..Config::dev() };
     config.gateway.cores = cores;
+    change(&mut config);
     GatewayNode::start(config).await.unwrap()
 }
 

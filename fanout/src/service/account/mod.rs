@@ -27,6 +27,9 @@ pub(super) mod refresh;
 pub(super) mod sessions;
 pub(super) mod skeleton;
 
+/// Gateways of every release recognize a deleted account by this message, so it must not change.
+const ACCOUNT_DELETED: &str = "the session has ended: the account was deleted";
+
 /// A session that can be refreshed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionGrant {
@@ -43,6 +46,9 @@ pub struct SessionGrant {
     /// The value for `RefreshToken::branch` in the new refresh token.
     #[doc(hidden)]
     pub branch: u64,
+    /// When the session began, or 0 if that is unknown. Only its tokens store this.
+    #[doc(hidden)]
+    pub signed_in: TimeMs,
 }
 
 /// An account, as stored on the user's home shard (the shard that holds their account data).
@@ -362,7 +368,8 @@ impl Accounts {
             Code::SessionOver | Code::NoSuchUser => bad_credentials(),
             _ => fault,
         })?;
-        Ok(SessionGrant { user, name: name.to_owned(), session, secret, expires, branch: 0 })
+        let signed_in = self.core.clock.now();
+        Ok(SessionGrant { user, name: name.to_owned(), session, secret, expires, branch: 0, signed_in })
     }
 
     fn new_session_expiry(&self, user: UserId) -> TimeMs {
@@ -407,6 +414,17 @@ pub(super) fn secret_hash(secret: &[u8; 32]) -> [u8; 32] {
 
 fn session_ended_error() -> RequestError {
     Refusal::SessionOver.into()
+}
+
+/// Ends a session of an account whose row says that it is deleted. That is permanent, so even a stale replica is right.
+fn account_deleted_error() -> RequestError {
+    RequestError::new(Code::SessionOver, ACCOUNT_DELETED)
+}
+
+/// Whether an error ends a session because its account was deleted.
+#[doc(hidden)]
+pub fn is_account_deleted(error: &RequestError) -> bool {
+    error.code == Code::SessionOver && error.message == ACCOUNT_DELETED
 }
 
 /// The error for both a wrong password and an unknown name.

@@ -10,7 +10,7 @@ use logstore::id::{TimeMs, UserId};
 use sequencer::state::{SessionRow, StateView};
 use sequencer::{Command, Level};
 
-use super::{Accounts, SessionGrant, account_name, secret_hash, session_ended_error};
+use super::{Accounts, SessionGrant, account_deleted_error, secret_hash, session_ended_error};
 use crate::service::is_user_id;
 use crate::{Code, RequestError};
 
@@ -29,12 +29,22 @@ pub struct RefreshToken {
     pub expired_after_ms: Option<u64>,
     /// When the token was issued, or 0 if that is unknown.
     pub issued: TimeMs,
+    /// When the session began, or 0 if that is unknown.
+    pub signed_in: TimeMs,
 }
 
 impl RefreshToken {
     /// An unexpired token without a branch.
     pub fn new(user: UserId, session: u64, secret: [u8; 32]) -> RefreshToken {
-        RefreshToken { user, session, secret, branch: 0, expired_after_ms: None, issued: TimeMs(0) }
+        RefreshToken {
+            user,
+            session,
+            secret,
+            branch: 0,
+            expired_after_ms: None,
+            issued: TimeMs(0),
+            signed_in: TimeMs(0),
+        }
     }
 
     /// Derives the next secret. Being able to compute it does not help an attacker, because a secret is accepted only
@@ -75,17 +85,20 @@ impl Accounts {
     /// Like `refresh`, for a token that may have a branch. The caller has checked [`Accounts::is_in_time`].
     #[doc(hidden)]
     pub async fn exchange(&self, token: &RefreshToken) -> Result<SessionGrant, RequestError> {
-        let RefreshToken { user, session, .. } = *token;
+        let RefreshToken { user, session, signed_in, .. } = *token;
         if !is_user_id(user) {
             return Err(session_ended_error());
         }
         let home = self.core.home_shard_of(user);
         let began = self.core.clock.now().max(home.now());
         let read = |state: &StateView<'_>| {
-            Some((account_name(state, user)?, token.retried_session(state), token.is_ahead_of(state, began)))
+            let row = state.user(user)?;
+            let name = row.is_there().then(|| row.name.clone());
+            Some((name, token.retried_session(state), token.is_ahead_of(state, began)))
         };
         let found = self.core.find_with_retry_after_catch_up(home, read).await?;
         let (name, retried, is_ahead) = found.ok_or_else(session_ended_error)?;
+        let name = name.ok_or_else(account_deleted_error)?;
         if is_ahead && home.read_linearizable(|state| token.is_ahead_of(state, began)).await? {
             // Nobody has ended this session, and `session_over` would make its device delete its unsent messages.
             let why = "the server was restored to a time before this refresh token was issued: sign in again";
@@ -97,7 +110,7 @@ impl Accounts {
         let now = self.core.clock.now().max(home.now());
         let is_late = retried.is_some_and(|open| now.0.saturating_sub(open.rotated.0) > SessionRow::REPEAT_MS);
         let branch = if is_late && self.core.sequencer.level() >= Level::EIGHTH { rand::random() } else { 0 };
-        Ok(SessionGrant { user, name, session, secret, expires, branch })
+        Ok(SessionGrant { user, name, session, secret, expires, branch, signed_in })
     }
 
     /// Whether a token may be exchanged now. An expired token may, if the response to its exchange was lost and the token

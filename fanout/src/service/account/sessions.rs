@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use sequencer::state::{Credential, SessionDevice, SessionSummary, StateView};
 use sequencer::{Level, People, Sessions};
 
-use super::{Accounts, session_ended_error};
+use super::{Accounts, account_deleted_error, session_ended_error};
 use crate::service::is_user_id;
 use crate::{Code, RequestError};
 
@@ -47,9 +47,10 @@ pub struct SessionCheck {
     pub follows: u64,
 }
 
-enum Verdict {
-    SignedIn { is_use_due: bool, keeps_device: bool },
-    SignedOut,
+/// The result of checking a client that is still signed in.
+struct SignedIn {
+    is_use_due: bool,
+    keeps_device: bool,
 }
 
 impl Accounts {
@@ -57,16 +58,12 @@ impl Accounts {
     #[doc(hidden)]
     pub async fn check_session(&self, check: SessionCheck) -> Result<(), RequestError> {
         let home = self.core.home_shard_of(check.user);
-        match self.judge(&check).await? {
-            Verdict::SignedOut => return Err(session_ended_error()),
-            Verdict::SignedIn { is_use_due: true, keeps_device } if self.tracks_use() && home.handle().is_current() => {
-                let check =
-                    if keeps_device { SessionCheck { device: SessionDevice::default(), ..check } } else { check };
-                if let Some(write) = self.begin_use(check) {
-                    let _ = tokio::time::timeout(USE_WAIT, write).await;
-                }
+        let SignedIn { is_use_due, keeps_device } = self.require_signed_in(&check).await?;
+        if is_use_due && self.tracks_use() && home.handle().is_current() {
+            let check = if keeps_device { SessionCheck { device: SessionDevice::default(), ..check } } else { check };
+            if let Some(write) = self.begin_use(check) {
+                let _ = tokio::time::timeout(USE_WAIT, write).await;
             }
-            Verdict::SignedIn { .. } => {}
         }
         Ok(())
     }
@@ -89,10 +86,8 @@ impl Accounts {
         credential: Credential,
     ) -> Result<Vec<SessionSummary>, RequestError> {
         let check = SessionCheck { user, credential, device: SessionDevice::default(), is_attached: false, follows: 0 };
-        match self.judge(&check).await? {
-            Verdict::SignedIn { .. } => self.open_sessions(user).await,
-            Verdict::SignedOut => Err(session_ended_error()),
-        }
+        self.require_signed_in(&check).await?;
+        self.open_sessions(user).await
     }
 
     /// Lists a user's open sessions from a replica that may be stale.
@@ -160,14 +155,17 @@ impl Accounts {
         Ok(())
     }
 
-    async fn judge(&self, check: &SessionCheck) -> Result<Verdict, RequestError> {
+    async fn require_signed_in(&self, check: &SessionCheck) -> Result<SignedIn, RequestError> {
         let SessionCheck { user, credential, is_attached, follows, .. } = *check;
         let now = self.core.clock.now();
         let verdict = |state: &StateView<'_>| {
             let row = state.user(user)?;
+            if !row.is_there() {
+                return Some(Err(account_deleted_error()));
+            }
             if !row.accepts(credential, now) {
                 // An unknown session may be one that this replica has not learned of yet.
-                return row.has_signed_out(credential).then_some(Verdict::SignedOut);
+                return row.has_signed_out(credential).then(|| Err(session_ended_error()));
             }
             let is_use_due = row.is_use_due(credential, &check.device, (is_attached, follows), now);
             let is_own_and_named = |open: &SessionSummary| {
@@ -175,10 +173,10 @@ impl Accounts {
             };
             let keeps_device =
                 is_use_due && check.device.name.is_empty() && row.open_sessions(&[], now).iter().any(is_own_and_named);
-            Some(Verdict::SignedIn { is_use_due, keeps_device })
+            Some(Ok(SignedIn { is_use_due, keeps_device }))
         };
         let found = self.core.find_with_retry_after_catch_up(self.core.home_shard_of(user), verdict).await?;
-        Ok(found.unwrap_or(Verdict::SignedOut))
+        found.unwrap_or_else(|| Err(session_ended_error()))
     }
 
     /// Starts the write of a use, or joins the one in progress. Returns `None` if too many are in progress.

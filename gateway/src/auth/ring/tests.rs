@@ -62,7 +62,17 @@ fn a_token_identifies_its_user() {
     let (user, role, minted) = (UserId(7), Role::User, bearer.minted);
     assert_eq!(
         bearer,
-        Claims { user, name: "alice".into(), role, session: 0, sign_outs: 0, minted, minter: 0, expires: TOKEN_EXPIRY }
+        Claims {
+            user,
+            name: "alice".into(),
+            role,
+            session: 0,
+            sign_outs: 0,
+            minted,
+            minter: 0,
+            signed_in: TimeMs(NOW.0 / 1000 * 1000),
+            expires: TOKEN_EXPIRY
+        }
     );
 }
 
@@ -253,7 +263,7 @@ fn a_verification_proof_has_the_claims_and_expiry_of_its_token() {
         assert_eq!(pass.len(), TOKEN_PROOF_BYTES);
         let end = claims.expires.0;
         let read = |now| f.ring.verify_proof(&pass, TimeMs(now));
-        assert_eq!(read(NOW.0), Ok((Claims { name: String::new(), ..claims }, None)));
+        assert_eq!(read(NOW.0), Ok((Claims { name: String::new(), signed_in: TimeMs(0), ..claims }, None)));
         assert!(read(end + 4_999).is_ok());
         assert_eq!(read(end + 5_000), Err(TokenError));
     }

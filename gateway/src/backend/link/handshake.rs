@@ -51,7 +51,7 @@ pub(crate) struct Handshake {
     pub(crate) clock: Option<ClockReading>,
     /// The settings that the cluster stores.
     pub(crate) settings: StoredSettings,
-    /// What clients need to subscribe to Web Push.
+    /// The Web Push parameters for clients.
     pub(crate) web_push: Option<WebPush>,
 }
 

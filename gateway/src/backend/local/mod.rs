@@ -153,7 +153,7 @@ impl LocalCore {
         self.sequencer.history()
     }
 
-    /// What clients need to subscribe to Web Push, if a provider is configured.
+    /// The Web Push parameters for clients, if a provider is configured.
     pub(crate) fn web_push(&self) -> Option<WebPush> {
         let (provider, public_key) = self.services.devices.web_push()?;
         Some(WebPush { provider: provider.into(), public_key })

@@ -28,6 +28,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// The rate limiter's state for one connection or HTTP request.
 pub(crate) struct Client {
     pub(super) limiter: Arc<Limiter>,
+    /// The full address. The state in `address` may be that of a whole network.
+    ip: IpAddr,
     pub(super) address: Arc<AddressState>,
     state: Mutex<ClientState>,
     signed_in: OnceLock<UserLimits>,
@@ -59,6 +61,7 @@ impl Client {
     pub(crate) fn new(limiter: &Arc<Limiter>, ip: IpAddr, now: Instant) -> Arc<Client> {
         Arc::new(Client {
             limiter: Arc::clone(limiter),
+            ip: ip.to_canonical(),
             address: limiter.address(ip, now),
             state: Mutex::new(ClientState {
                 requests: TokenBucket::default(),
@@ -67,6 +70,11 @@ impl Client {
             }),
             signed_in: OnceLock::new(),
         })
+    }
+
+    /// The client's IP address, behind any trusted proxies.
+    pub(crate) fn ip(&self) -> IpAddr {
+        self.ip
     }
 
     /// Creates the rate limiter state for a new connection. Fails if its IP address has opened too many connections.
@@ -212,6 +220,7 @@ mod tests {
             sign_outs: 0,
             minted: 0,
             minter: 0,
+            signed_in: TimeMs(0),
             expires: TimeMs(0),
         }
     }

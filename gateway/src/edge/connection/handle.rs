@@ -15,7 +15,7 @@ use bytes::{Bytes, BytesMut};
 use fanout::tail::Device;
 use fanout::{Code, RequestError};
 use futures::task::AtomicWaker;
-use logstore::id::{ConnectionId, ShardId, TimeMs, UserId};
+use logstore::id::{ConnectionId, HistoryId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -35,6 +35,8 @@ pub(crate) const IDLE_BUFFER_BYTES_MAX: usize = 256;
 /// The handle through which other tasks reach a connection.
 pub struct Connection {
     id: ConnectionId,
+    /// The history id of the gateway, which is sent with the end of a session.
+    history: HistoryId,
     budget: Arc<OutputBudget>,
     shared: Mutex<SharedState>,
     driver: AtomicWaker,
@@ -126,9 +128,10 @@ pub(crate) struct DriverInstructions {
 
 impl Connection {
     /// Creates a connection with an empty output queue.
-    pub fn new(id: ConnectionId, budget: Arc<OutputBudget>) -> Connection {
+    pub fn new(id: ConnectionId, history: HistoryId, budget: Arc<OutputBudget>) -> Connection {
         Connection {
             id,
+            history,
             budget,
             shared: Mutex::default(),
             driver: AtomicWaker::new(),
@@ -267,7 +270,7 @@ impl Connection {
     /// Refuses a request.
     pub fn refuse(&self, operation: u16, request_id: u32, fault: &RequestError) {
         let flags = FLAG_RESPONSE | FLAG_ERROR;
-        let error = convert::error(fault);
+        let error = convert::client_error(fault, self.history);
         self.update(|shared| frame::encode(&mut shared.out, flags, operation, request_id, &error));
     }
 
@@ -279,7 +282,7 @@ impl Connection {
     /// Closes the connection once the client has read the queued output. The last frame gives the reason for closing.
     pub fn close(&self, why: Option<&RequestError>) {
         if let Some(fault) = why {
-            self.push(Operation::Closing, &convert::error(fault));
+            self.push(Operation::Closing, &convert::client_error(fault, self.history));
         }
         self.update(|shared| {
             shared.closing = true;
@@ -528,7 +531,7 @@ mod tests {
     }
 
     fn connection() -> Connection {
-        Connection::new(ConnectionId(1), Arc::new(OutputBudget::new(&fanout::Limits::default())))
+        Connection::new(ConnectionId(1), HistoryId(1), Arc::new(OutputBudget::new(&fanout::Limits::default())))
     }
 
     fn count_wakeups(connection: &Connection) -> Arc<WakeCounter> {

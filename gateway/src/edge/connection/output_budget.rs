@@ -104,7 +104,7 @@ mod tests {
 
     /// Creates a connection that receives live messages from one shard, and has nothing queued.
     fn live_connection(id: u64, budget: &Arc<OutputBudget>) -> Connection {
-        let connection = Connection::new(ConnectionId(id), Arc::clone(budget));
+        let connection = Connection::new(ConnectionId(id), logstore::id::HistoryId(1), Arc::clone(budget));
         connection.update(|shared| {
             let bounds = Bounds::new(&Limits::default());
             let mut feed = Feed::at_positions(ConnectionId(id), &[LogIndex(0)], bounds);

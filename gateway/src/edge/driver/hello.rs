@@ -115,7 +115,7 @@ pub(super) async fn greet(
         }
     });
     if request.attach {
-        let device = Arc::new(device_from_hello(gateway, connection, request));
+        let device = Arc::new(device_from_hello(gateway, connection, &claims, request));
         connection.set_device(device.clone());
         Arc::clone(gateway.core()).register_device(claims.user, device);
         gateway.catch_up(connection);
@@ -144,7 +144,7 @@ fn new_feed(
     feed
 }
 
-fn device_from_hello(gateway: &Gateway, connection: &Connection, request: proto::Hello) -> Device {
+fn device_from_hello(gateway: &Gateway, connection: &Connection, claims: &Claims, request: proto::Hello) -> Device {
     Device {
         gateway: gateway.id(),
         connection: connection.id(),
@@ -153,6 +153,8 @@ fn device_from_hello(gateway: &Gateway, connection: &Connection, request: proto:
         client: request.client.chars().take(CLIENT_CHARS_MAX).collect(),
         since: gateway.now(),
         in_background: false,
+        address: connection.client().map(|client| client.ip()),
+        signed_in: claims.signed_in,
     }
 }
 

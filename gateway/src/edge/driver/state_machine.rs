@@ -84,6 +84,8 @@ pub struct StateMachine {
     stalled: Option<Instant>,
     closing: Option<Instant>,
     expires: Option<TimeMs>,
+    /// Why the session ended. It is boxed because few connections have one.
+    session_end: Option<Box<RequestError>>,
 }
 
 impl StateMachine {
@@ -98,6 +100,7 @@ impl StateMachine {
             stalled: None,
             closing: None,
             expires: None,
+            session_end: None,
         }
     }
 
@@ -136,7 +139,7 @@ impl StateMachine {
             )),
             ConnectionPhase::SignedOut if who != Who::Anybody => {
                 self.caller.role.check(operation)?;
-                Err(Refusal::SessionOver.into())
+                Err(self.session_ended_error())
             }
             _ => self.caller.role.check(operation),
         }
@@ -147,7 +150,7 @@ impl StateMachine {
         match self.phase {
             ConnectionPhase::Ready => Ok(()),
             ConnectionPhase::Draining => Err(draining_error()),
-            ConnectionPhase::SignedOut => Err(Refusal::SessionOver.into()),
+            ConnectionPhase::SignedOut => Err(self.session_ended_error()),
             ConnectionPhase::New | ConnectionPhase::Closed => Err(unknown_operation(number)),
         }
     }
@@ -163,10 +166,15 @@ impl StateMachine {
     }
 
     /// Notes that the session has ended, so that no more requests start for the user.
-    pub fn sign_out(&mut self) {
+    pub fn sign_out(&mut self, why: RequestError) {
         if self.phase == ConnectionPhase::Ready {
             self.phase = ConnectionPhase::SignedOut;
+            self.session_end = Some(Box::new(why));
         }
+    }
+
+    fn session_ended_error(&self) -> RequestError {
+        self.session_end.as_deref().cloned().unwrap_or_else(|| Refusal::SessionOver.into())
     }
 
     /// Starts draining: the client must reconnect, so no new requests start.
@@ -262,7 +270,17 @@ mod tests {
 
     fn claims(role: Role) -> Claims {
         let expires = TimeMs(WALL_CLOCK_NOW.0 + 3_600_000);
-        Claims { user: UserId(7), name: "ada".into(), role, session: 0, sign_outs: 0, minted: 0, minter: 0, expires }
+        Claims {
+            user: UserId(7),
+            name: "ada".into(),
+            role,
+            session: 0,
+            sign_outs: 0,
+            minted: 0,
+            minter: 0,
+            signed_in: TimeMs(0),
+            expires,
+        }
     }
 
     fn error_code(result: Result<(), RequestError>) -> Option<Code> {

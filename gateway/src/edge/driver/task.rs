@@ -128,7 +128,7 @@ enum ResumeAction {
     /// Read the remainder of a large frame, now that there is a memory permit to buffer it.
     LargeFrame(Box<LargeFramePermit>),
     /// Process the frames that waited for a session check.
-    SessionChecked { has_ended: bool },
+    SessionChecked { ended: Option<RequestError> },
 }
 
 struct Driver<S> {
@@ -459,15 +459,15 @@ impl<S: ClientStream> Driver<S> {
     fn pause_for_session_check(&mut self) {
         let (gateway, caller) = (self.gateway.clone(), self.machine.caller());
         self.pause = Some(Box::pin(async move {
-            ResumeAction::SessionChecked { has_ended: gateway.has_session_ended(caller, SESSION_RECHECK_TIMEOUT).await }
+            ResumeAction::SessionChecked { ended: gateway.session_end(caller, SESSION_RECHECK_TIMEOUT).await }
         }));
     }
 
     #[cold]
-    fn handle_session_check(&mut self, has_ended: bool) {
+    fn handle_session_check(&mut self, ended: Option<RequestError>) {
         self.session_trusted_until = Some(timer_now() + SESSION_TRUSTED_FOR);
-        if has_ended {
-            self.machine.sign_out();
+        if let Some(why) = ended {
+            self.machine.sign_out(why);
             // Refuse the waiting requests before closing, so that the client knows that they had no effect.
             if self.accepts_frames() {
                 self.process_frames();
@@ -482,7 +482,7 @@ impl<S: ClientStream> Driver<S> {
             ResumeAction::Reading => {}
             ResumeAction::Held(frame) => self.retry_delayed_request(frame, timer_now()),
             ResumeAction::LargeFrame(permit) => self.large_frame = Some(permit),
-            ResumeAction::SessionChecked { has_ended } => self.handle_session_check(has_ended),
+            ResumeAction::SessionChecked { ended } => self.handle_session_check(ended),
         }
     }
 

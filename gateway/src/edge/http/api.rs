@@ -99,11 +99,15 @@ pub(super) async fn call(State(pages): State<HttpState>, Path(name): Path<String
     let bearer = bearer_token(request.headers()).to_owned();
     let mut response = match handle_api_call(&pages.calls, &name, request).await {
         Ok(response) => response,
-        Err(fault) if is_admin_operation_or_credential(&name, &bearer) => {
-            count_admin_refusal(&fault);
-            error_response(&fault)
+        Err(fault) => {
+            if is_admin_operation_or_credential(&name, &bearer) {
+                count_admin_refusal(&fault);
+            }
+            match pages.calls.gateway() {
+                Ok(gateway) => encoded_error_response(fault.code, &convert::client_error(&fault, gateway.history())),
+                Err(_) => error_response(&fault),
+            }
         }
-        Err(fault) => error_response(&fault),
     };
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
@@ -266,13 +270,16 @@ fn encode_frame_body(gateway: &Gateway, operation: Operation, json: &Json) -> Re
 }
 
 pub(super) fn error_response(fault: &RequestError) -> Response {
-    let error: proto::Error = convert::error(fault);
-    let status = status_of(fault.code);
-    let mut response = (status, json::refusal(&error).to_string()).into_response();
+    encoded_error_response(fault.code, &convert::error(fault))
+}
+
+fn encoded_error_response(code: Code, error: &proto::Error) -> Response {
+    let status = status_of(code);
+    let mut response = (status, json::refusal(error).to_string()).into_response();
     if status == StatusCode::UNAUTHORIZED {
         response.headers_mut().insert(WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
-    if !fault.retry_after.is_zero() {
+    if error.retry_after_ms > 0 {
         let seconds = error.retry_after_ms.div_ceil(1000);
         response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(seconds));
     }

@@ -138,11 +138,13 @@ impl Gateway {
         Ok(parse::<proto::Tokens>(answer)?.access_token)
     }
 
-    /// Whether a core node says, before the timeout `within`, that the caller has been signed out.
-    pub(crate) async fn has_session_ended(&self, caller: Caller, within: Duration) -> bool {
+    /// Returns the reason if a core node says, before the timeout `within`, that the caller has been signed out.
+    pub(crate) async fn session_end(&self, caller: Caller, within: Duration) -> Option<RequestError> {
         let device = SessionCheckBody::default();
-        let status = tokio::time::timeout(within, self.session_status(caller, &device)).await;
-        matches!(status, Ok(SessionStatus::Over(why)) if why.code == Code::SessionOver)
+        match tokio::time::timeout(within, self.session_status(caller, &device)).await {
+            Ok(SessionStatus::Over(why)) if why.code == Code::SessionOver => Some(why),
+            _ => None,
+        }
     }
 
     /// Asks a core node whether the caller is still signed in. The check is repeated while the caller stays connected,

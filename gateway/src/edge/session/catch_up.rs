@@ -308,7 +308,11 @@ mod tests {
     /// client takes one piece per `interval`. Returns whether both shards finished.
     fn two_shards_finish(interval: Duration) -> bool {
         let limits = Limits { outbound_total_bytes: 4 << 10, ..Limits::default() };
-        let connection = Arc::new(Connection::new(ConnectionId(1), Arc::new(OutputBudget::new(&limits))));
+        let connection = Arc::new(Connection::new(
+            ConnectionId(1),
+            logstore::id::HistoryId(1),
+            Arc::new(OutputBudget::new(&limits)),
+        ));
         let _held = connection.budget().hold(1 << 20);
         let mut feed = Feed::at_positions(connection.id(), &[LogIndex(0); 2], Bounds::new(&limits));
         let [first, second] = [0, 1].map(|slot| feed.subscribe(slot).unwrap());

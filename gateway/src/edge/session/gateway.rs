@@ -276,7 +276,7 @@ impl Gateway {
 
     /// Registers a new connection. Returns `None` at the connection limit.
     pub(crate) fn enter(self: &Arc<Self>) -> Option<ConnectionGuard> {
-        let connection = self.registry.enter()?;
+        let connection = self.registry.enter(self.history())?;
         self.metrics.connections.set(self.registry.len() as f64);
         Some(ConnectionGuard { gateway: Arc::clone(self), connection })
     }

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use fanout::Limits;
 use hashbrown::HashMap;
-use logstore::id::{ConnectionId, UserId};
+use logstore::id::{ConnectionId, HistoryId, UserId};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 
 use crate::edge::connection::{Connection, INDEX_BITS, LaggingSet, OutputBudget, SLAB_CAPACITY, slab_index};
@@ -53,7 +53,7 @@ impl Registry {
     }
 
     /// Registers a new connection. Returns `None` at the connection limit.
-    pub fn enter(&self) -> Option<Arc<Connection>> {
+    pub fn enter(&self, history: HistoryId) -> Option<Arc<Connection>> {
         let mut slab = self.slab.write();
         if slab.len() >= self.connections_max {
             return None;
@@ -64,7 +64,7 @@ impl Registry {
         });
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let id = ConnectionId(serial << INDEX_BITS | u64::from(place));
-        let connection = Arc::new(Connection::new(id, Arc::clone(&self.budget)));
+        let connection = Arc::new(Connection::new(id, history, Arc::clone(&self.budget)));
         slab.places[place as usize] = Some(Arc::clone(&connection));
         Some(connection)
     }
@@ -144,9 +144,9 @@ mod tests {
     #[test]
     fn a_closed_connections_id_finds_nothing_even_if_its_index_is_reused() {
         let registry = registry(2, 7);
-        let first = registry.enter().unwrap().id();
+        let first = registry.enter(HistoryId(1)).unwrap().id();
         registry.remove(first, None);
-        let second = registry.enter().unwrap().id();
+        let second = registry.enter(HistoryId(1)).unwrap().id();
         assert_eq!(first.0 & 0xfffff, second.0 & 0xfffff);
         assert!(registry.get(first).is_none());
         assert_eq!(registry.get(second).unwrap().id(), second);
@@ -157,17 +157,17 @@ mod tests {
     #[test]
     fn a_full_registry_refuses_connections_until_one_closes() {
         let registry = registry(2, u64::MAX);
-        let first = registry.enter().unwrap().id();
-        registry.enter().unwrap();
-        assert!(registry.enter().is_none());
+        let first = registry.enter(HistoryId(1)).unwrap().id();
+        registry.enter(HistoryId(1)).unwrap();
+        assert!(registry.enter(HistoryId(1)).is_none());
         registry.remove(first, None);
-        assert!(registry.enter().is_some());
+        assert!(registry.enter(HistoryId(1)).is_some());
     }
 
     #[test]
     fn a_users_oldest_connection_is_evicted() {
         let registry = registry(9, 0);
-        let ids: Vec<_> = (0..3).map(|_| registry.enter().unwrap().id()).collect();
+        let ids: Vec<_> = (0..3).map(|_| registry.enter(HistoryId(1)).unwrap().id()).collect();
         assert_eq!(registry.sign_in(UserId(1), ids[0], 2), None);
         assert_eq!(registry.sign_in(UserId(1), ids[1], 2), None);
         assert_eq!(registry.sign_in(UserId(2), ids[0], 2), None);

@@ -189,6 +189,8 @@ mod tests {
             client: "a browser".into(),
             since: TimeMs(5),
             in_background: true,
+            address: Some([192, 0, 2, 1].into()),
+            signed_in: TimeMs(3),
         }
     }
 
