@@ -738,6 +738,8 @@ async fn a_signed_out_device_is_not_notified_and_the_others_are() {
 struct Browsers {
     notified: mpsc::UnboundedSender<Notification>,
     retracted: mpsc::UnboundedSender<(String, Retraction)>,
+    /// Responses wait while a test holds this lock.
+    gate: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Provider for Browsers {
@@ -746,7 +748,8 @@ impl Provider for Browsers {
         match notice.target.token.split('/').next() {
             Some("down") => std::future::ready(Pushed::Later { after: Duration::from_secs(3600) }).boxed(),
             Some("silent") => std::future::pending().boxed(),
-            _ => std::future::ready(Pushed::Accepted).boxed(),
+            Some("busy") => self.gate.lock().map(|_| Pushed::Later { after: Duration::ZERO }).boxed(),
+            _ => self.gate.lock().map(|_| Pushed::Accepted).boxed(),
         }
     }
 
@@ -771,14 +774,15 @@ impl World {
         devices: &[(UserId, String)],
     ) -> (Woken, mpsc::UnboundedReceiver<(String, Retraction)>) {
         let ((notified, woken), (retracted, retractions)) = (mpsc::unbounded_channel(), mpsc::unbounded_channel());
-        let browsers: Arc<dyn Provider> = Arc::new(Browsers { notified, retracted });
+        let gate = Arc::default();
+        let browsers: Arc<dyn Provider> = Arc::new(Browsers { notified, retracted, gate: Arc::clone(&gate) });
         let providers: Providers = [("fake".to_owned(), browsers)].into_iter().collect();
         self.services.devices.wake_by(providers.clone());
         for (user, name) in devices {
             self.services.devices.register(*user, 0, name.clone(), token(name)).await.unwrap();
         }
         self.start_pushes(providers, Limits::default(), NO_STARTUP_DELAY);
-        (Woken(woken, Arc::default()), retractions)
+        (Woken(woken, gate), retractions)
     }
 }
 
@@ -819,4 +823,28 @@ async fn a_notification_is_closed_when_its_message_is_read_elsewhere_or_recalled
     assert_eq!(next().await, ("up/cam".into(), group, seq, RetractionCause::Recalled));
     world.wait_for_notifications(group, seq.next()).await;
     assert!(retractions.is_empty(), "a user who has read the message has no notification left");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_notification_is_closed_if_its_message_is_read_before_every_push_service_has_accepted_it() {
+    let world = World::new().await;
+    let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
+    let devices = [(ben, "up/ben".into()), (cam, "up/cam".into()), (cam, "busy/cam".into())];
+    let (mut woken, mut retractions) = world.start_browsers(&devices).await;
+    let group = world.group(ann, &[ben, cam]).await;
+    let held = woken.hold_responses().await;
+    let seq = world.say(ann, group, "hello").await;
+    for _ in &devices {
+        woken.next_notification().await;
+    }
+    for user in [ben, cam] {
+        assert_eq!(world.services.receipts.read(user, &[(group, seq)]).await, []);
+    }
+    drop(held);
+    let mut open = vec!["up/ben", "up/cam"];
+    while !open.is_empty() {
+        let (token, retraction) = within_timeout("a retraction", retractions.recv()).await.unwrap();
+        assert_eq!((retraction.seq, retraction.cause), (seq, RetractionCause::Read));
+        open.retain(|shown| *shown != token);
+    }
 }

@@ -20,6 +20,8 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Request, Status};
 
+use crate::raw::{Raw, hello, register, start_with};
+
 /// Lets the system choose the port. A node that restarts at its address needs [`reserve_port`] instead, because any other
 /// socket may take the port while the node is down.
 pub fn any() -> SocketAddr {
@@ -192,6 +194,27 @@ async fn a_gateway_refuses_users_that_its_core_knows_are_signed_out() {
     alice.call::<proto::AccountReply>(Operation::SignOut, &proto::SignOut::default()).await.unwrap();
     let (thief, _pushes) = Connection::connect(&server, Options::default()).await.unwrap();
     assert_eq!(thief.hello(greeting).await.err().and_then(|refused| refused.code()), Some(Code::SessionOver));
+    gateway.drain().await;
+    core.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_gateway_gives_clients_the_web_push_parameters_of_its_core() {
+    let dir = tempfile::tempdir().unwrap();
+    let core = start_with(dir.path(), |config| {
+        config.core.listen = Some(any());
+        let options = toml::from_str("kind = 'webpush'\nsubject = 'mailto:admin@example.org'").unwrap();
+        config.push.providers.insert("browsers".into(), options);
+    })
+    .await;
+    let gateway = gateway_of(vec![core.gateways_addr().unwrap()]).await;
+    let greeting = hello(&register(&core, "ada").await.access_token);
+    let offered_at = async |server: SocketAddr| {
+        Raw::over(TcpStream::connect(server).await.unwrap()).hello(greeting.clone()).await.web_push.unwrap()
+    };
+    let offered = offered_at(gateway.client_addr()).await;
+    assert_eq!((offered.provider.as_str(), offered.public_key.len()), ("browsers", 65));
+    assert_eq!(offered, offered_at(core.client_addr()).await);
     gateway.drain().await;
     core.drain().await;
 }

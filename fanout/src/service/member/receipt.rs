@@ -151,6 +151,11 @@ impl Receipts {
         let _ = self.inner.retractions.set(retractions);
     }
 
+    /// Closes the notification of a conversation that the user has read up to `read`, on the devices that are not connected.
+    pub(in crate::service) fn retract_notification(&self, user: UserId, conversation: ConversationId, read: SeqId) {
+        self.inner.retract_notification(user, conversation, read);
+    }
+
     /// Advances the user's delivered cursors, and returns once they are stored. Returns (index in `moves`, reason) for
     /// each rejected update.
     pub async fn delivered(&self, user: UserId, moves: &[(ConversationId, SeqId)]) -> Vec<(u32, RequestError)> {
@@ -312,53 +317,79 @@ impl ReceiptsInner {
     }
 
     async fn store(&self, shard: &ShardHandle, cursors: &[(MemberKey, BufferedCursors)]) -> Result<(), ProposalError> {
-        let notified = self.unread_notifications(shard, cursors).await;
+        let before = self.read_and_notified(shard, cursors).await;
         let mut moves = Vec::with_capacity(cursors.len());
         for &(reader, noted) in cursors {
             moves.push(build_cursor_update(&self.core, reader, noted).await);
         }
         shard.execute(Command::MoveCursors(moves)).await?;
-        self.report_reads_to_push(cursors, notified);
+        self.report_reads_to_badges(cursors, &before);
+        if self.retractions.get().is_some() && before.iter().any(Option::is_some) {
+            let after = self.read_and_notified(shard, cursors).await;
+            self.retract_newly_read(cursors, &before, &after);
+        }
         Ok(())
     }
 
-    /// For each cursor, the last record of which its user was notified, unless they had read it. Must be called before
-    /// the cursors are stored. Empty if no push provider needs it, or the read fails: the users' next notifications then
-    /// correct their badges.
-    async fn unread_notifications(
+    /// For each update of a read cursor, the stored read cursor and the last record of which its user was notified. Empty
+    /// if no push provider needs it, or the read fails: the users' next notifications then correct their badges.
+    async fn read_and_notified(
         &self,
         shard: &ShardHandle,
         cursors: &[(MemberKey, BufferedCursors)],
-    ) -> Vec<Option<SeqId>> {
+    ) -> Vec<Option<ReadAndNotified>> {
         if self.badges.get().is_none() && self.retractions.get().is_none() {
             return Vec::new();
         }
-        let notified = |state: &StateView<'_>, &((conversation, user), noted): &(MemberKey, BufferedCursors)| {
+        let stored = |state: &StateView<'_>, &((conversation, user), noted): &(MemberKey, BufferedCursors)| {
             let row = (noted.read > SeqId(0)).then(|| state.member(conversation, user))??;
-            (row.woken > row.read).then_some(row.woken)
+            Some(ReadAndNotified { read: row.read, notified: row.woken })
         };
-        let looked = shard.look(|state| cursors.iter().map(|cursor| notified(state, cursor)).collect::<Vec<_>>());
+        let looked = shard.look(|state| cursors.iter().map(|cursor| stored(state, cursor)).collect::<Vec<_>>());
         looked.await.unwrap_or_default()
     }
 
     /// Marks users' badges (the unread counts on their phones) as stale if they have read messages that triggered, or
-    /// may have triggered, a push notification, and closes that notification.
-    fn report_reads_to_push(&self, cursors: &[(MemberKey, BufferedCursors)], notified: Vec<Option<SeqId>>) {
-        let (badges, retractions) = (self.badges.get(), self.retractions.get());
-        let Some(tails) = self.tails.get().filter(|_| !notified.is_empty()) else { return };
-        let reads = cursors.iter().zip(notified).filter(|((_, noted), _)| noted.read > SeqId(0));
-        let now = self.core.sequencer.clock().now();
-        let connected = |user| tails.presences().devices_of(user).into_iter().map(|device| device.name).collect();
-        let mut badges = badges.map(|badges| badges.lock());
-        for (&((conversation, user), noted), notified) in reads {
-            if let Some(badges) = &mut badges {
-                badges.read(user, notified.is_some(), || connected(user), now);
-            }
-            if let Some(retractions) = retractions.filter(|_| notified.is_some_and(|seq| seq <= noted.read)) {
-                retractions.read(user, conversation, noted.read, connected(user));
+    /// may have triggered, a push notification.
+    fn report_reads_to_badges(&self, cursors: &[(MemberKey, BufferedCursors)], before: &[Option<ReadAndNotified>]) {
+        let (Some(badges), Some(tails)) = (self.badges.get(), self.tails.get()) else { return };
+        let (now, mut badges) = (self.core.sequencer.clock().now(), badges.lock());
+        for (&((_, user), _), before) in cursors.iter().zip(before).filter(|((_, noted), _)| noted.read > SeqId(0)) {
+            let was_notified = before.is_some_and(|before| before.notified > before.read);
+            badges.read(user, was_notified, || connected_devices(tails, user), now);
+        }
+    }
+
+    /// Closes the notifications that the cursors have passed, including any that was recorded while they were stored.
+    fn retract_newly_read(
+        &self,
+        cursors: &[(MemberKey, BufferedCursors)],
+        before: &[Option<ReadAndNotified>],
+        after: &[Option<ReadAndNotified>],
+    ) {
+        for ((&((conversation, user), noted), before), after) in cursors.iter().zip(before).zip(after) {
+            if before.zip(*after).is_some_and(|(old, new)| old.read < new.notified && new.notified <= noted.read) {
+                self.retract_notification(user, conversation, noted.read);
             }
         }
     }
+
+    fn retract_notification(&self, user: UserId, conversation: ConversationId, read: SeqId) {
+        if let (Some(retractions), Some(tails)) = (self.retractions.get(), self.tails.get()) {
+            retractions.read(user, conversation, read, connected_devices(tails, user));
+        }
+    }
+}
+
+/// A member's read cursor, and the last record of which they were notified.
+#[derive(Clone, Copy)]
+struct ReadAndNotified {
+    read: SeqId,
+    notified: SeqId,
+}
+
+fn connected_devices(tails: &Tails, user: UserId) -> Vec<String> {
+    tails.presences().devices_of(user).into_iter().map(|device| device.name).collect()
 }
 
 /// Stores one shard's buffered delivered and read positions in batches, until the services are dropped.

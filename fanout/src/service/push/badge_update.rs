@@ -14,7 +14,7 @@ use sequencer::Token;
 use super::backoff;
 use super::badge::StaleBadge;
 use super::decide::NOTIFICATION_TTL_SECS;
-use super::worker::{POLL_INTERVAL, PushContext};
+use super::worker::{POLL_INTERVAL, PushContext, Routes};
 use crate::RequestError;
 use crate::outbound::push::{Notification, PushTarget};
 
@@ -68,8 +68,10 @@ impl PushContext {
         }
         let badge = services.conversations.badge(user).await?;
         let is_right = self.badges.lock().shown_badge(user) == Some(badge);
-        let notices = tokens.into_iter().map(|one| (badge_notification(user, one.token, badge), one.since)).collect();
-        let after = if is_right { None } else { self.send_to_providers(notices, &mut Vec::new()).await };
+        let notices =
+            tokens.iter().map(|one| (badge_notification(user, one.token.clone(), badge), one.since)).collect();
+        let routes = Routes::of(&self.providers, &tokens);
+        let after = if is_right { None } else { self.send_to_providers(&routes, notices, &mut Vec::new()).await };
         if after.is_none() {
             self.badges.lock().record_badge_sent(user, badge, Some(self.now()));
         }

@@ -12,7 +12,7 @@ use super::queue::{PendingPush, Queue, QueueKey};
 
 /// The outcome of a pending push.
 pub(super) enum PushResult {
-    /// All of the user's devices were notified of the messages up to this seq_id.
+    /// The user was notified of the messages up to this seq_id, and no device needs a retry.
     Woken(SeqId),
     /// No notification is needed, for the given reason.
     Left(&'static str),

@@ -97,8 +97,8 @@ fn notified_members(
     (users.into_iter().filter_map(notified).collect(), next)
 }
 
-/// Which of the `recalled` messages a notification for the record `notified_at` shows. A streamed message notifies
-/// at the edit that ends it.
+/// Returns the recalled message that the notification for the record `notified_at` shows, if any. A streamed message
+/// notifies at the edit that ends it.
 async fn shown_message(
     shard: &Shard,
     conversation: ConversationId,

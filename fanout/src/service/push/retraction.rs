@@ -2,7 +2,8 @@
 //!
 //! Invariants: only providers that can close notifications are used, under the same backoff as notifications. A
 //! retraction is tried once, and dropped if the queue is full, because an app also closes outdated notifications when it
-//! connects.
+//! connects. A read and the record of its notification can be stored in either order, so each looks for the other after
+//! it is stored.
 
 use std::sync::Arc;
 
@@ -77,7 +78,8 @@ impl PushContext {
         let retraction = &Retraction { badge, ..*retraction };
         let sends = devices.into_iter().map(|one| async move {
             let target = PushTarget { provider: one.token.provider, token: one.token.token };
-            self.attempt(&target, |provider| provider.retract(&target.token, retraction)).await
+            let service = self.providers.service_of(&target.provider, &target.token);
+            self.attempt(&service, &target, |provider| provider.retract(&target.token, retraction)).await
         });
         futures::future::join_all(sends).await;
         Ok(())

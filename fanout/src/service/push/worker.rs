@@ -20,7 +20,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use logstore::id::{ConversationId, LogIndex, TimeMs, UserId};
 use parking_lot::Mutex;
-use sequencer::state::PushToken;
+use sequencer::state::{PushToken, StateView};
 use sequencer::{Command, Follow, Sequencer, Shard, ShardScale, Token, TokenChange, TokenOf, Woken};
 use tokio::sync::Semaphore;
 
@@ -160,6 +160,22 @@ pub(super) struct PushContext {
     /// workers together.
     bulk_max: usize,
     bulk_permits: Semaphore,
+}
+
+/// A user's devices, each with its push service. Finding the service can mean parsing the token, so it is done once.
+pub(super) struct Routes<'a>(Vec<(&'a Token, String)>);
+
+impl<'a> Routes<'a> {
+    pub(super) fn of(providers: &Providers, devices: &'a [PushToken]) -> Routes<'a> {
+        let route = |one: &'a PushToken| (&one.token, providers.service_of(&one.token.provider, &one.token.token));
+        Routes(devices.iter().map(route).collect())
+    }
+
+    fn service_of(&self, target: &PushTarget) -> &str {
+        let route =
+            self.0.iter().find(|(device, _)| device.token == target.token && device.provider == target.provider);
+        &route.expect("notifications are built from the same list of devices").1
+    }
 }
 
 /// Sends notifications whenever this node leads the shard.
@@ -346,6 +362,7 @@ impl<'a> LeaderPushWorker<'a> {
     async fn record_notified(&mut self) -> Result<(), RequestError> {
         for some in std::mem::take(&mut self.woken).chunks(NOTIFIED_MEMBERS_PER_COMMAND) {
             self.shard.execute(Command::Follow(Follow::Woken(some.to_vec()))).await?;
+            self.pushes.retract_already_read(self.shard, some).await?;
         }
         Ok(())
     }
@@ -375,12 +392,32 @@ impl PushContext {
         TimeMs(self.now().0.saturating_sub(age_ms))
     }
 
+    /// Closes the notifications whose message was read before they were recorded, so that the read could not find them.
+    async fn retract_already_read(&self, shard: &Shard, recorded: &[Woken]) -> Result<(), RequestError> {
+        if self.retractions.is_none() {
+            return Ok(());
+        }
+        let read_cursor = |state: &StateView<'_>, &Woken { conversation, user, seq }: &Woken| {
+            state.member(conversation, user).filter(|row| row.read >= seq).map(|row| (user, conversation, row.read))
+        };
+        let reads = shard.look(|state, _| Vec::from_iter(recorded.iter().filter_map(|one| read_cursor(state, one))));
+        for (user, conversation, read) in reads.await? {
+            self.decider.services.receipts.retract_notification(user, conversation, read);
+        }
+        Ok(())
+    }
+
     async fn push_or_retry(&self, shard: &Shard, call: PendingPush) -> PushResult {
         let tried = self.try_push(shard, &call).await;
-        tried.unwrap_or_else(|fault| {
-            tracing::debug!(%fault, "cannot prepare a push notification; will retry");
-            self.retry_later(call, Duration::ZERO)
-        })
+        match tried {
+            // The devices that an earlier attempt reached still show the notification.
+            Ok(PushResult::Left(_)) if !call.notified.is_empty() => PushResult::Woken(call.seq),
+            Ok(result) => result,
+            Err(fault) => {
+                tracing::debug!(%fault, "cannot prepare a push notification; will retry");
+                self.retry_later(call, Duration::ZERO)
+            }
+        }
     }
 
     async fn try_push(&self, shard: &Shard, call: &PendingPush) -> Result<PushResult, RequestError> {
@@ -394,9 +431,10 @@ impl PushContext {
             return Ok(PushResult::Left(SkipReason::Reached.name()));
         }
         let tokens = self.decider.services.devices.list(user).await?;
+        let routes = Routes::of(&self.providers, &tokens);
         // If delivery to all of the user's devices is paused after failures, skip the other checks, since thousands of
         // pushes may be waiting.
-        if let Some(until) = self.resume_time_if_all_devices_paused(&tokens, now) {
+        if let Some(until) = self.resume_time_if_all_devices_paused(&routes, now) {
             let at = backoff::next_retry_time(0, Duration::from_millis(until.0 - now.0), now, rand::random());
             return Ok(PushResult::Again(call.clone(), at));
         }
@@ -406,27 +444,30 @@ impl PushContext {
             PushDecision::Wake(_) if self.decider.services.devices.has_lost_any(user, &tokens).await? => {
                 PushResult::LookAgain(call.clone(), now)
             }
-            PushDecision::Wake(notices) => self.notify_devices(call.clone(), notices).await,
+            PushDecision::Wake(notices) => self.notify_devices(call.clone(), &routes, notices).await,
         })
     }
 
     /// Returns the time at which the first of these devices may be notified again, if sending is paused for every one
     /// of them or for its push provider.
-    fn resume_time_if_all_devices_paused(&self, tokens: &[PushToken], now: TimeMs) -> Option<TimeMs> {
-        let paused_until = |PushToken { token: Token { provider, token }, .. }: &PushToken| {
-            let service = self.providers.service_of(provider, token);
-            self.backoff.lock().paused_until(&service, token, now)
-        };
-        let rests: Option<Vec<TimeMs>> = tokens.iter().map(paused_until).collect();
+    fn resume_time_if_all_devices_paused(&self, routes: &Routes<'_>, now: TimeMs) -> Option<TimeMs> {
+        let backoff = self.backoff.lock();
+        let rests: Option<Vec<TimeMs>> =
+            routes.0.iter().map(|(device, service)| backoff.paused_until(service, &device.token, now)).collect();
         rests?.into_iter().min()
     }
 
     /// Notifies every device not yet notified, and schedules a retry for those that fail.
-    async fn notify_devices(&self, mut call: PendingPush, notices: Vec<(Notification, TimeMs)>) -> PushResult {
+    async fn notify_devices(
+        &self,
+        mut call: PendingPush,
+        routes: &Routes<'_>,
+        notices: Vec<(Notification, TimeMs)>,
+    ) -> PushResult {
         if let Some((notice, _)) = notices.iter().find(|(one, _)| self.providers.supports_badge(&one.target.provider)) {
             self.badges.lock().record_badge_sent(notice.user, notice.badge, None);
         }
-        match self.send_to_providers(notices, &mut call.notified).await {
+        match self.send_to_providers(routes, notices, &mut call.notified).await {
             Some(after) => self.retry_later(call, after),
             None => PushResult::Woken(call.seq),
         }
@@ -436,25 +477,30 @@ impl PushContext {
     /// needs a retry. Devices wait for each other only if they use the same push service.
     pub(super) async fn send_to_providers(
         &self,
+        routes: &Routes<'_>,
         notices: Vec<(Notification, TimeMs)>,
         notified: &mut Vec<PushTarget>,
     ) -> Option<Duration> {
-        let mut by_service: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        let mut by_service: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (notice, since) in notices {
-            let service = self.providers.service_of(&notice.target.provider, &notice.target.token);
-            by_service.entry(service).or_default().push((notice, since));
+            by_service.entry(routes.service_of(&notice.target)).or_default().push((notice, since));
         }
-        let results = join_all(by_service.into_values().map(|notices| self.send_in_turn(notices))).await;
+        let results =
+            join_all(by_service.into_iter().map(|(service, notices)| self.send_in_turn(service, notices))).await;
         let wait = results.iter().filter_map(|(_, wait)| *wait).max();
         notified.extend(results.into_iter().flat_map(|(done, _)| done));
         wait
     }
 
     /// Returns the devices that need no retry, and the retry delay of the others.
-    async fn send_in_turn(&self, notices: Vec<(Notification, TimeMs)>) -> (Vec<PushTarget>, Option<Duration>) {
+    async fn send_in_turn(
+        &self,
+        service: &str,
+        notices: Vec<(Notification, TimeMs)>,
+    ) -> (Vec<PushTarget>, Option<Duration>) {
         let (mut notified, mut wait) = (Vec::new(), None);
         for (notice, since) in notices {
-            let attempt = self.attempt(&notice.target, |provider| provider.attempt(&notice)).await;
+            let attempt = self.attempt(service, &notice.target, |provider| provider.attempt(&notice)).await;
             match attempt.outcome {
                 Pushed::Later { after } => {
                     wait = wait.max(Some(after));
@@ -482,14 +528,15 @@ impl PushContext {
     /// Makes a request of a device's provider, unless the device or its push service is paused.
     pub(super) async fn attempt<'a>(
         &'a self,
+        service: &str,
         PushTarget { provider: name, token }: &PushTarget,
         request: impl FnOnce(&'a dyn Provider) -> BoxFuture<'a, AttemptResult>,
     ) -> AttemptResult {
-        let (service, now) = (self.providers.service_of(name, token), self.now());
+        let now = self.now();
         let Some(provider) = self.providers.get(name) else {
             return Pushed::Refused { reason: "the provider is no longer configured".into() }.into();
         };
-        let paused_until = self.backoff.lock().paused_until(&service, token, now);
+        let paused_until = self.backoff.lock().paused_until(service, token, now);
         if let Some(until) = paused_until {
             return Pushed::Later { after: Duration::from_millis(until.0 - now.0) }.into();
         }
@@ -501,7 +548,7 @@ impl PushContext {
             Pushed::Refused { .. } => "refused",
         };
         metrics::counter!("skein_push_total", "provider" => name.clone(), "outcome" => outcome).increment(1);
-        self.update_backoff(&service, token, &attempt);
+        self.update_backoff(service, token, &attempt);
         attempt
     }
 

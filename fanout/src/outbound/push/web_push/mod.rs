@@ -60,7 +60,7 @@ pub(super) struct WebPush {
     clock: Arc<dyn Clock>,
 }
 
-/// What a push service is asked to deliver.
+/// A push message, before encryption.
 struct Message {
     conversation: ConversationId,
     payload: Vec<u8>,
