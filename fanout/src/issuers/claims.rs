@@ -9,7 +9,7 @@ use super::{Identity, IssuerOptions, purpose};
 /// Allowed clock skew between the issuer and this server.
 const LEEWAY_SECONDS: f64 = 30.0;
 /// Where a name is looked for if `name_claim` has none.
-const OTHER_NAME_CLAIMS: [&str; 4] = ["preferred_username", "nickname", "username", "name"];
+const OTHER_NAME_CLAIMS: [&str; 5] = ["preferred_username", "nickname", "username", "name", "email"];
 
 pub(super) type Claims = Map<String, Value>;
 
@@ -56,15 +56,26 @@ fn check_validity_period(claims: &Claims, now: TimeMs) -> Result<(), Cause> {
     if left > -LEEWAY_SECONDS { Ok(()) } else { Err(Cause::Expired(-left)) }
 }
 
-/// Other users see the name, so an email address is used whole only if it is in `name_claim`.
+/// Other users see the name, so an email address is used whole only if `name_claim` is `email`.
 fn name_in(claims: &Claims, name_claim: &str) -> Option<String> {
     let text = |claim: &str| match find(claims, claim)? {
         Value::String(text) if !text.trim().is_empty() => Some(text.clone()),
         Value::Number(number) => Some(number.to_string()),
         _ => None,
     };
-    let local_part = |text: String| text.split('@').next().map(str::to_owned);
-    text(name_claim).or_else(|| OTHER_NAME_CLAIMS.into_iter().chain(["email"]).find_map(text).and_then(local_part))
+    if let Some(address) = text(name_claim).filter(|_| name_claim == "email") {
+        return Some(address);
+    }
+    let name = [name_claim].into_iter().chain(OTHER_NAME_CLAIMS).find_map(text)?;
+    Some(without_domain(&name).to_owned())
+}
+
+/// Microsoft Entra writes the guest `ann@example.org` as `ann_example.org#EXT#@TENANT`.
+fn without_domain(name: &str) -> &str {
+    if let Some((guest, _)) = name.split_once("#EXT#") {
+        return guest.rsplit_once('_').map_or(guest, |(local_part, _)| local_part);
+    }
+    name.split('@').find(|part| !part.is_empty()).unwrap_or_default()
 }
 
 /// A claim's name may contain dots, like a URL. Otherwise they lead into objects.
@@ -72,4 +83,27 @@ fn find<'a>(claims: &'a Claims, path: &str) -> Option<&'a Value> {
     claims
         .get(path)
         .or_else(|| path.split_once('.').and_then(|(outer, rest)| find(claims.get(outer)?.as_object()?, rest)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn an_email_address_becomes_a_name_only_if_the_operator_asks_for_that() {
+        for (claim, name_claim, value, name) in [
+            ("preferred_username", "preferred_username", "ann@example.org", "ann"),
+            ("name", "name", "ann@example.org", "ann"),
+            ("upn", "upn", "ann_li_example.org#EXT#@corp.example", "ann_li"),
+            ("email", "nickname", "ann@example.org", "ann"),
+            ("name", "email", "ann@example.org", "ann"),
+            ("nickname", "nickname", "@ann", "ann"),
+            ("email", "email", "ann@example.org", "ann@example.org"),
+        ] {
+            let claims = json!({ claim: value });
+            assert_eq!(name_in(claims.as_object().unwrap(), name_claim).as_deref(), Some(name), "{claims}");
+        }
+    }
 }
