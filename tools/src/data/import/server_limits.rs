@@ -21,6 +21,7 @@ pub(super) async fn adopt(limits: &mut Limits, admin: &AdminArgs, globals: &Glob
             "limits.reaction_bytes" => &mut limits.reaction_bytes,
             "limits.profile_bytes" => &mut limits.profile_bytes,
             "limits.media_bytes" => &mut limits.media_bytes,
+            "limits.group_members" => &mut limits.group_members,
             _ => continue,
         };
         Size(*limit) = setting.value.parse().map_err(|why| anyhow::anyhow!("the server's {}: {why}", setting.key))?;

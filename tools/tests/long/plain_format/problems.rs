@@ -163,3 +163,16 @@ fn a_live_import_and_its_dry_run_check_the_servers_limits() {
     node.admin(&["cluster", "set", "limits.text_bytes=48KiB"]);
     assert_eq!(import(&node, &input, &["--live"]).done().json()[0]["messages"], 1);
 }
+
+#[test]
+fn a_group_with_more_members_than_the_limit_is_refused_with_the_name_of_the_setting() {
+    let (node, input) = (TestNode::new(), "conversation,sender,text\nclub,a,1\nclub,b,2\nclub,c,3\nsmall,a,4\n");
+    node.admin(&["cluster", "set", "limits.group_members=2"]);
+    std::fs::write(node.path("small.toml"), "[limits]\ngroup_members = 2\n").unwrap();
+    for args in [&["--dry-run", "--config", "small.toml"][..], &["--live", "--skip-invalid"]] {
+        let refused = import(&node, input, args).ended_with(1);
+        assert!(refused.stderr_text().contains(r#""club" has 3 members, but limits.group_members is 2"#), "{refused}");
+    }
+    node.admin(&["cluster", "set", "limits.group_members=3"]);
+    assert_eq!(import(&node, input, &["--live"]).done().json()[0]["messages"], 4);
+}

@@ -173,6 +173,7 @@ fn resolve_staged(
 ) -> anyhow::Result<()> {
     anyhow::ensure!(rows > 0, "nothing was imported: the input has no rows");
     resolve::resolve(db)?;
+    check_group_sizes(db, config.limits.group_members)?;
     if is_from_queries {
         resolve::warn_about_unlisted_senders(db)?;
     }
@@ -180,4 +181,15 @@ fn resolve_staged(
         resolve::warn_about_unknown_messages(db)?;
     }
     names::assign(db, &config.limits)
+}
+
+/// Nobody could join a group that is over the limit. No line is at fault, so `--skip-invalid` does not leave it out.
+fn check_group_sizes(db: &Connection, members_max: u64) -> anyhow::Result<()> {
+    let Some((group, members)) = resolve::largest_group(db)? else { return Ok(()) };
+    anyhow::ensure!(
+        members <= members_max,
+        "nothing was imported: the group {group:?} has {members} members, but limits.group_members is {members_max}; \
+         raise that limit in the file of --config, or for --live with `skein cluster set`"
+    );
+    Ok(())
 }

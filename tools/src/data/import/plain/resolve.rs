@@ -5,7 +5,7 @@
 
 use fanout::extras::MEDIA_MAX;
 use fanout::text::fold_name;
-use rusqlite::{Connection, Result, params};
+use rusqlite::{Connection, OptionalExtension, Result, params};
 use sequencer::state::Changed;
 
 use super::entry::NOBODY;
@@ -61,6 +61,14 @@ pub fn warn_about_unlisted_senders(db: &Connection) -> Result<()> {
              || json_quote(conversation) || '; the messages are kept, but give no membership'
          FROM participants WHERE is_sender AND NOT is_listed AND conversation IN listed AND user != '{NOBODY}'"
     ))
+}
+
+/// The id of the group with the most current members, and their number.
+pub fn largest_group(db: &Connection) -> Result<Option<(String, u64)>> {
+    let query = "SELECT conversation, count(DISTINCT user) FROM members
+        WHERE left_at IS NULL AND conversation IN (SELECT id FROM conversations WHERE NOT is_direct)
+        GROUP BY 1 ORDER BY 2 DESC LIMIT 1";
+    db.query_row(query, [], |row| row.try_into()).optional()
 }
 
 /// Drops the indexes of a conversation in which some are missing. A message without a time follows those above it.
