@@ -160,17 +160,26 @@ impl Media {
         media: MediaId,
         by: Option<ConversationId>,
     ) -> Result<Download, RequestError> {
+        Ok(self.authorize_download(user, media, by).await?.0)
+    }
+
+    /// Like [`Media::get`]. Also returns whether the user can see the file only as someone else's avatar.
+    #[doc(hidden)]
+    pub async fn authorize_download(
+        &self,
+        user: UserId,
+        media: MediaId,
+        by: Option<ConversationId>,
+    ) -> Result<(Download, bool), RequestError> {
         let policy = self.policy()?;
         let row = self.require_media_row(media).await?;
-        if row.owner != user
-            && !self.can_read_any_message_with_media(user, media, &row, by).await?
-            && !avatar::is_visible_as_avatar(&self.core, user, media, &row).await?
-        {
+        let is_only_avatar = row.owner != user && !self.can_read_any_message_with_media(user, media, &row, by).await?;
+        if is_only_avatar && !avatar::is_visible_as_avatar(&self.core, user, media, &row).await? {
             return Err(no_such_media());
         }
         let place = self.locate(media, &row).await?;
         let request = policy.store.download(place, media, &row.about, self.signed_url_expiry(policy))?;
-        Ok(Download { about: row.about, request })
+        Ok((Download { about: row.about, request }, is_only_avatar))
     }
 
     /// Records that a file is completely stored on this node.

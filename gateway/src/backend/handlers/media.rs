@@ -39,7 +39,11 @@ fn upload_to_proto(Upload { media, request }: Upload) -> proto::MediaUpload {
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::GetMedia { media, conversation } = parse(body)?;
     let by = optional_conversation(&conversation)?;
-    let download = core.services().media.get(caller.user, MediaId(media), by).await?;
+    let (download, is_only_avatar) = core.services().media.authorize_download(caller.user, MediaId(media), by).await?;
+    let download = match core.files.as_ref().filter(|_| is_only_avatar) {
+        Some(files) => files.download_without_location(MediaId(media)).await?.unwrap_or(download),
+        None => download,
+    };
     Ok(encode(&download_to_proto(MediaId(media), download)))
 }
 

@@ -20,6 +20,7 @@ mod to_bucket;
 mod upload;
 mod watch;
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use fanout::media_store::UPLOAD_TAKES;
@@ -42,11 +43,19 @@ pub(crate) struct Files {
     /// The progress of the latest move to the bucket since this process started.
     moved: Mutex<Option<MediaMove>>,
     is_bucket_failing: Mutex<bool>,
+    /// The avatars that this process has inspected, each with its copy if it has a location.
+    inspected_avatars: Mutex<HashMap<MediaId, Option<MediaId>>>,
 }
 
 impl Files {
     pub(crate) fn new(store: Arc<NodeStore>, service: Arc<Media>) -> Arc<Files> {
-        Arc::new(Files { store, service, moved: Mutex::default(), is_bucket_failing: Mutex::default() })
+        Arc::new(Files {
+            store,
+            service,
+            moved: Mutex::default(),
+            is_bucket_failing: Mutex::default(),
+            inspected_avatars: Mutex::default(),
+        })
     }
 
     pub(crate) fn has_bucket(&self) -> bool {

@@ -75,6 +75,28 @@ fn path(request: &SignedRequest) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_avatar_that_was_stored_with_its_location_is_served_without_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let ((ada, ada_id), (ben, _)) = (signed_in(&node, "ada").await, signed_in(&node, "ben").await);
+    let (xmp, transfers) = (b"<rdf:RDF exif:GPSLatitude='48,51.4N'></rdf:RDF>", Transfers::new(None).unwrap());
+    let photo = |xmp: &[u8]| [b"\xff\xd8", xmp, b"\xff\xdapixels"].concat();
+    let about = upload_metadata(ConversationId::default(), &photo(xmp)).await;
+    let upload = ada.create_media(&about, new_client_msg_id()).await.unwrap();
+    // In this order the profile refers to the original, as it does if an earlier release set the avatar.
+    ada.set_avatar(ada_id, Some(upload.media)).await.unwrap();
+    transfers.upload(&upload.request, Cursor::new(photo(xmp))).await.unwrap();
+    let blanked = xmp.map(|_| b' ');
+    for (reader, expected) in [(&ben, photo(&blanked)), (&ben, photo(&blanked)), (&ada, photo(xmp))] {
+        let (got, mut bytes) = (reader.get_media(upload.media, None).await.unwrap(), Vec::new());
+        transfers.download(&got.request, &mut bytes).await.unwrap();
+        assert_eq!((got.about.size, got.about.hash), sha256_of(&bytes[..]).await.unwrap());
+        assert_eq!(bytes, expected);
+    }
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_picture_reaches_its_recipient_and_nobody_else() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
