@@ -313,6 +313,17 @@ class Round:
         self.check("ann", "profile.get", {"ids": [rude]})
         self.check_history("ann", group)
 
+    def held_copies_of_bots(self) -> None:
+        """Level 11. An owner erases their reported bot, and the report keeps its copy."""
+        bot = self.call("ben", "bot.create", name=self.name("rudebot"))["user"]
+        key = self.call("ben", "bot.key", bot=bot, name="key", scopes=["read", "send"])["api_key"]
+        self.ids["rudebot"] = bot
+        self.tokens["rudebot"] = self.skein.call("bot.login", {"api_key": key})["access_token"]
+        group = self.group("Threatened", "rudebot")
+        seq = self.send("rudebot", group, "a threat")
+        self.call("ann", "message.report", conversation=group, seq_id=seq, reason="violence")
+        self.call("ben", "bot.remove", bot=bot, erase=True)
+
     def backend_users(self) -> None:
         """Level 8: external ids, and imported hashes of "a-password". Only the account "rehashed" has signed in."""
         hashes = {

@@ -247,6 +247,24 @@ const WRITE_ROUNDS_IN_BACKUPS: u64 = 2;
 const WRITE_ROUNDS_TOTAL: u64 = 3;
 /// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
 /// Nor do they hold the requests that changed nothing.
+/// This fixture has only `held_copies_of_bots` of each round. The first round is sealed, and the second is not.
+#[test]
+fn a_node_of_level_11_holds_a_bots_reported_messages_until_its_owner_is_erased() {
+    let (fixture, mut env) = (unpack("v11-bots", "node"), unstarted_node());
+    env.data_at(&fixture.path().join("data"));
+    env.admin(&["log", "verify", "--deep"]);
+    env.start();
+    assert_exports(&env, &fixture.path().join("data.jsonl"));
+    let has_copy = |number: &str| env.admin(&["moderation", "show", number])[0].to_string().contains("a threat");
+    for (number, owner) in [("1", "ben1"), ("2", "ben2")] {
+        assert!(has_copy(number), "report {number}");
+        let account = env.admin(&["call", "admin.inspect_user", &format!(r#"{{"name": "{owner}"}}"#)]).remove(0);
+        let request = format!(r#"{{"user": {}, "erase": true}}"#, account["account"]["user"]);
+        env.admin(&["call", "account.delete", &request]);
+        assert!(!has_copy(number), "report {number}");
+    }
+}
+
 const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 5] =
     ["account.sessions", "device.list", "media.get", "bot.list", "group.add"];
 
