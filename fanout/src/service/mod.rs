@@ -180,6 +180,7 @@ impl Services {
         });
         serve_queries(&core);
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
+        tokio::spawn(group::run_bot_recovery(Arc::downgrade(&core)));
         tokio::spawn(crate::place_index::build_place_index(Arc::downgrade(&core.sequencer)));
         let opens = Arc::new(OpenDirectCache::new());
         let media = Arc::new(Media::new(Arc::clone(&core)));

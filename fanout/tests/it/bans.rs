@@ -1,13 +1,17 @@
 //! Bans through the services: their errors, their list, and the removal of a banned user's messages.
 
+use std::future::poll_fn;
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 use fanout::service::{ContentField, ContentPlace};
 use fanout::{Code, Limits};
 use logstore::BodyPlace;
-use logstore::id::{SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{GroupSettings, SYSTEM_USER};
 use sequencer::{BanTerms, GroupEdited, GroupSet, Joining, Level};
+use skein_test_support::wait_for;
 
 use crate::world::{World, all, id_now};
 
@@ -152,6 +156,36 @@ async fn a_mute_or_ban_covers_the_users_bots() {
     assert_eq!([send().await, add().await], [Some(Code::NotMember), Some(Code::Banned)]);
     groups.unban(ann, group, vec![ben], id_now()).await.unwrap();
     assert_eq!(add().await, None);
+}
+
+/// Runs a request until it has written a record to the group, and then drops it, as a node does that stops.
+async fn interrupt_after_first_record(world: &World, group: ConversationId, request: impl Future) {
+    let head = || world.replica_of(group).read(|state, _| state.conversation(group).map(|row| row.last_seq));
+    let (before, mut request) = (head(), pin!(request));
+    poll_fn(|context| if head() == before { request.as_mut().poll(context).map(drop) } else { Poll::Ready(()) }).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mute_or_ban_covers_the_bots_without_a_retry_if_its_request_is_interrupted() {
+    let world = world_with_bans(Limits::default()).await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (groups, bot) =
+        (&world.services.groups, world.services.create_bot(ben, "bens-bot", id_now()).await.unwrap().user);
+    let (muted, banned) = (world.group(ann, &[ben, bot]).await, world.group(ann, &[ben, bot]).await);
+    let mute = || groups.edit(ann, muted, GroupEdited::Muted { user: ben, until: FAR_FUTURE }, id_now());
+    interrupt_after_first_record(&world, muted, mute()).await;
+    interrupt_after_first_record(&world, banned, groups.ban(ann, banned, vec![ben], BanTerms::default(), id_now()))
+        .await;
+    world.later(Duration::from_secs(60)).await;
+    let has_marks =
+        async || world.sequencer.current_facts().await.unwrap().iter().any(|(name, _)| name.starts_with("group-bots/"));
+    wait_for("the interrupted requests to be finished", async || !has_marks().await).await;
+    for (group, code) in [(muted, Code::Muted), (banned, Code::NotMember)] {
+        world.replica_of(group).read_barrier().await.unwrap();
+        assert_eq!(world.send(bot, world.connection(), vec![(group, "hi")]).await.remove(0).unwrap_err().code, code);
+    }
+    mute().await.unwrap();
+    assert!(!has_marks().await, "a request that completes leaves nothing behind");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -162,10 +162,13 @@ impl Groups {
 
     async fn ban_with_bots(&self, ban: GroupBan) -> Result<(SeqId, Vec<UserId>), RequestError> {
         let (group, users) = (ban.group, ban.users.clone());
-        self.check_bots_are_covered((ban.actor, group), &users, Role::Admin).await?;
-        let banned = self.propose_ban(ban).await?;
-        self.treat_bots_like_owners(group, &self.bots_of(&users).await?, TimeMs(0)).await?;
-        Ok(banned)
+        let has_bots = self.check_bots_are_covered((ban.actor, group), &users, Role::Admin).await?;
+        let restrict = async {
+            let banned = self.propose_ban(ban).await?;
+            self.treat_bots_like_owners(group, &self.bots_of(&users).await?, TimeMs(0)).await?;
+            Ok(banned)
+        };
+        self.with_bot_recovery(group, has_bots, restrict).await
     }
 
     async fn propose_ban(&self, ban: GroupBan) -> Result<(SeqId, Vec<UserId>), RequestError> {

@@ -78,12 +78,14 @@ impl Groups {
     }
 
     /// Fails if a bot of these users has a role that a ban or mute cannot cover. `highest` is the highest role that it can.
+    /// Returns whether `actor` is an admin of the group and any of the bots is a member.
     pub(super) async fn check_bots_are_covered(
         &self,
         (actor, group): (UserId, ConversationId),
         users: &[UserId],
         highest: Role,
-    ) -> Result<(), RequestError> {
+    ) -> Result<bool, RequestError> {
+        let mut has_bots = false;
         for OwnedBot { bot, owner } in self.bots_of(users).await? {
             // Anyone else learns nothing about the group, and is refused by the state machine.
             let role = |state: &StateView<'_>| {
@@ -91,14 +93,16 @@ impl Groups {
                     actor == SYSTEM_USER || role_of(state, group, actor).is_some_and(|role| role != Role::Member);
                 role_of(state, group, bot).filter(|_| is_admin)
             };
-            let remedy = match self.core.shard_of(group).read_linearizable(role).await? {
+            let role = self.core.shard_of(group).read_linearizable(role).await?;
+            has_bots |= role.is_some();
+            let remedy = match role {
                 Some(Role::Owner) => "owns the group: transfer the group first",
                 Some(Role::Admin) if highest == Role::Member => "is an admin: make it an ordinary member first",
                 _ => continue,
             };
             return Err(RequestError::new(Code::NotAllowed, format!("the bot {bot} of user {owner} {remedy}")));
         }
-        Ok(())
+        Ok(has_bots)
     }
 
     /// Removes the bots whose owners are banned, and mutes the others for at least as long as their owners. A bot whose

@@ -3,6 +3,7 @@
 mod abandoned;
 mod announcement;
 mod ban;
+mod bot_recovery;
 mod bots;
 mod dissolve;
 mod join;
@@ -32,6 +33,7 @@ use crate::{Code, RequestError};
 
 pub use announcement::ConfirmedPage;
 pub use ban::BansPage;
+pub(super) use bot_recovery::run_bot_recovery;
 pub(super) use bots::OwnedBot;
 pub(super) use dissolve::finish_dissolution;
 pub use link::NewLink;

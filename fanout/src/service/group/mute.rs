@@ -18,13 +18,15 @@ impl Groups {
     /// Proposes the mute of `user`, and then that of their bots.
     pub(super) async fn mute_with_bots(&self, user: UserId, edit: GroupEdit) -> Result<SeqId, RequestError> {
         let (group, shard) = (edit.group, self.core.shard_of(edit.group));
-        if matches!(edit.what, GroupEdited::Muted { until, .. } if shard.now() < until) {
-            self.check_bots_are_covered((edit.actor, group), &[user], Role::Member).await?;
-        }
+        let mutes = matches!(edit.what, GroupEdited::Muted { until, .. } if shard.now() < until);
+        let has_bots = mutes && self.check_bots_are_covered((edit.actor, group), &[user], Role::Member).await?;
         let former = shard.read_linearizable(|state| mute_of(state, group, user)).await?;
-        let seq = self.propose_mute(edit).await?;
-        self.treat_bots_like_owners(group, &self.bots_of(&[user]).await?, former).await?;
-        Ok(seq)
+        let restrict = async {
+            let seq = self.propose_mute(edit).await?;
+            self.treat_bots_like_owners(group, &self.bots_of(&[user]).await?, former).await?;
+            Ok(seq)
+        };
+        self.with_bot_recovery(group, has_bots, restrict).await
     }
 
     /// Proposes a mute. While the list is full, first unmutes the former member who left longest ago.
