@@ -66,7 +66,7 @@ pub use account::skeleton::confusable_skeletons as looks_of;
 pub use account::skeleton::{NameMatch, confusable_skeletons, is_same_name, name_keys};
 pub use account::{Accounts, Named, SessionGrant};
 #[doc(hidden)]
-pub use account::{is_account_deleted, refresh::RefreshToken, sessions::SessionCheck};
+pub use account::{account_deleted_error, is_account_deleted, refresh::RefreshToken, sessions::SessionCheck};
 pub use audit::{Audit, StoredAuditEntry};
 pub use backend::{Backend, BroadcastStatus, GroupSummary, UserPage, UserSummary, is_service_key};
 pub use bot::{BotView, Bots, KeyGrant, is_api_key};

@@ -210,7 +210,7 @@ async fn the_end_of_a_session_names_the_history_and_says_whether_the_account_was
         check(gateway.client_addr(), "dan", "admin.end_sessions"),
     );
     let other = post(&node, "user.find", "x.y.z", json!({})).await.json;
-    assert_eq!((&other["error"]["name"], other["error"].get("history")), (&json!("unauthenticated"), None));
+    assert_eq!((&other["error"]["name"], &other["error"]["history"]), (&json!("unauthenticated"), &json!("")));
     gateway.drain().await;
     node.drain().await;
 }

@@ -417,7 +417,8 @@ fn session_ended_error() -> RequestError {
 }
 
 /// Ends a session of an account whose row says that it is deleted. That is permanent, so even a stale replica is right.
-fn account_deleted_error() -> RequestError {
+#[doc(hidden)]
+pub fn account_deleted_error() -> RequestError {
     RequestError::new(Code::SessionOver, ACCOUNT_DELETED)
 }
 

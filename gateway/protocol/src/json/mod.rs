@@ -79,13 +79,15 @@ pub fn to_bytes(name: &str, message: &impl Message) -> Bytes {
 /// The JSON body of an error response.
 pub fn refusal(error: &proto::Error) -> Json {
     let proto::Error { code, message, retry_after_ms, history, account_deleted } = error;
-    let mut error =
-        json!({"code": code, "name": code_name(*code), "message": message, "retry_after_ms": retry_after_ms});
-    if let Ok(history) = <[u8; 16]>::try_from(&history[..]) {
-        error["history"] = format!("{:032x}", u128::from_be_bytes(history)).into();
-        error["account_deleted"] = (*account_deleted).into();
-    }
-    json!({"error": error})
+    let history: String = history.iter().map(|byte| format!("{byte:02x}")).collect();
+    json!({"error": {
+        "code": code,
+        "name": code_name(*code),
+        "message": message,
+        "retry_after_ms": retry_after_ms,
+        "history": history,
+        "account_deleted": account_deleted,
+    }})
 }
 
 /// An error code's documented name. A newer server may send codes that are unknown here.

@@ -14,6 +14,7 @@ use crate::backend::Caller;
 use crate::backend::unknown_operation;
 use std::time::{Duration, Instant};
 
+use fanout::service::{account_deleted_error, is_account_deleted};
 use fanout::{Code, Limits, RequestError};
 use logstore::id::{ConnectionId, TimeMs};
 use sequencer::Refusal;
@@ -84,8 +85,8 @@ pub struct StateMachine {
     stalled: Option<Instant>,
     closing: Option<Instant>,
     expires: Option<TimeMs>,
-    /// Why the session ended. It is boxed because few connections have one.
-    session_end: Option<Box<RequestError>>,
+    /// Whether the session ended because the account was deleted.
+    is_account_deleted: bool,
 }
 
 impl StateMachine {
@@ -100,7 +101,7 @@ impl StateMachine {
             stalled: None,
             closing: None,
             expires: None,
-            session_end: None,
+            is_account_deleted: false,
         }
     }
 
@@ -166,15 +167,15 @@ impl StateMachine {
     }
 
     /// Notes that the session has ended, so that no more requests start for the user.
-    pub fn sign_out(&mut self, why: RequestError) {
+    pub fn sign_out(&mut self, why: &RequestError) {
         if self.phase == ConnectionPhase::Ready {
             self.phase = ConnectionPhase::SignedOut;
-            self.session_end = Some(Box::new(why));
+            self.is_account_deleted = is_account_deleted(why);
         }
     }
 
     fn session_ended_error(&self) -> RequestError {
-        self.session_end.as_deref().cloned().unwrap_or_else(|| Refusal::SessionOver.into())
+        if self.is_account_deleted { account_deleted_error() } else { Refusal::SessionOver.into() }
     }
 
     /// Starts draining: the client must reconnect, so no new requests start.

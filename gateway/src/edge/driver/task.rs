@@ -467,7 +467,7 @@ impl<S: ClientStream> Driver<S> {
     fn handle_session_check(&mut self, ended: Option<RequestError>) {
         self.session_trusted_until = Some(timer_now() + SESSION_TRUSTED_FOR);
         if let Some(why) = ended {
-            self.machine.sign_out(why);
+            self.machine.sign_out(&why);
             // Refuse the waiting requests before closing, so that the client knows that they had no effect.
             if self.accepts_frames() {
                 self.process_frames();

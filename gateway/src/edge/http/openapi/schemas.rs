@@ -214,7 +214,10 @@ mod tests {
         assert!(["conversation", "seq_id", "kind", "removed"].into_iter().all(is_listed));
         assert!(!["content", "content_base64", "extras"].into_iter().any(is_listed));
         assert_eq!(schemas["GroupSet"]["required"], json!([]));
-        assert_eq!(schemas["Error"]["required"], json!(["code", "message", "retry_after_ms", "name"]));
+        assert_eq!(
+            schemas["Error"]["required"],
+            json!(["code", "message", "retry_after_ms", "history", "account_deleted", "name"])
+        );
     }
 
     #[test]
