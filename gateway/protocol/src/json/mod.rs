@@ -78,8 +78,16 @@ pub fn to_bytes(name: &str, message: &impl Message) -> Bytes {
 
 /// The JSON body of an error response.
 pub fn refusal(error: &proto::Error) -> Json {
-    let proto::Error { code, message, retry_after_ms } = error;
-    json!({"error": {"code": code, "name": code_name(*code), "message": message, "retry_after_ms": retry_after_ms}})
+    let proto::Error { code, message, retry_after_ms, history, account_deleted } = error;
+    let history: String = history.iter().map(|byte| format!("{byte:02x}")).collect();
+    json!({"error": {
+        "code": code,
+        "name": code_name(*code),
+        "message": message,
+        "retry_after_ms": retry_after_ms,
+        "history": history,
+        "account_deleted": account_deleted,
+    }})
 }
 
 /// An error code's documented name. A newer server may send codes that are unknown here.
