@@ -245,8 +245,6 @@ const FIXTURE_LAYOUTS: [&str; 2] = ["node", "cluster"];
 /// How many of the fixture's rounds of writes are in its backups and exports, which were taken before the last round.
 const WRITE_ROUNDS_IN_BACKUPS: u64 = 2;
 const WRITE_ROUNDS_TOTAL: u64 = 3;
-/// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
-/// Nor do they hold the requests that changed nothing.
 /// This fixture has only `held_copies_of_bots` of each round. The first round is sealed, and the second is not.
 #[test]
 fn a_node_of_level_11_holds_a_bots_reported_messages_until_its_owner_is_erased() {
@@ -265,6 +263,8 @@ fn a_node_of_level_11_holds_a_bots_reported_messages_until_its_owner_is_erased()
     }
 }
 
+/// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
+/// Nor do they hold the requests that changed nothing.
 const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 5] =
     ["account.sessions", "device.list", "media.get", "bot.list", "group.add"];
 
