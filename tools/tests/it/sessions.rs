@@ -1,5 +1,8 @@
 //! Sessions in real processes: `skein session`, and sign-outs through `kill -9`, backup, export and an upgrade.
 
+use std::io::{BufRead, BufReader};
+use std::process::Stdio;
+
 use serde_json::Value;
 
 use crate::support::test_node::{CommandOutput, TestNode, run_to_exit};
@@ -21,6 +24,26 @@ fn session_ids(rows: &[Value]) -> Vec<Value> {
 fn assert_signed_out(node: &TestNode, token: &str) {
     let output = run_with_token(node, token, &["whoami"]);
     assert!(output.stderr_text().contains("the session has ended"), "{output}");
+}
+
+#[test]
+fn the_list_has_the_address_and_the_time_of_sign_in_of_a_connected_device() {
+    let node = TestNode::new();
+    node.sign_in("alice");
+    node.run(&["send", "--to", "bob", "hello"]).done();
+    let list = || {
+        let rows = node.run(&["session", "list", "-o", "json"]).done().json();
+        rows.into_iter().find(|row| row["current"] == true).unwrap()
+    };
+    assert_eq!(list().get("address"), None);
+
+    let mut tail = node.skein(&["tail"]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut output = BufReader::new(tail.stdout.take().unwrap());
+    output.read_line(&mut String::new()).unwrap();
+    let listed = list();
+    tail.kill().unwrap();
+    tail.wait().unwrap();
+    assert!(listed["address"] == "127.0.0.1" && listed["signed_in"].is_string(), "{listed}");
 }
 
 #[test]

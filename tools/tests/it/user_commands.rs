@@ -223,6 +223,25 @@ fn a_group_can_be_named_managed_and_dissolved() {
 }
 
 #[test]
+fn tail_shows_nicknames_after_account_names_and_only_to_people() {
+    let env = TestNode::new();
+    ["alice", "bob"].iter().for_each(|name| env.sign_in(name));
+    let created = env.run(&["group", "create", "trip", "bob", "--profile", "alice", "-o", "json"]).done().json();
+    let id = created[0]["conversation"].as_str().unwrap();
+    env.run(&["call", "profile.set", r#"{"nickname": "Bobby"}"#, "--profile", "bob"]).done();
+    env.run(&["send", "--group", id, "in the group", "--profile", "bob"]).done();
+    env.run(&["send", "--to", "alice", "in private", "--profile", "bob"]).done();
+    env.run(&["group", "nickname", id, "alice", "--profile", "bob"]).done();
+
+    let tail = |format| env.run(&["tail", "--once", "--from-beginning", "--profile", "alice", "-o", format]).done();
+    let shown = tail("table").stdout_text();
+    assert!(shown.contains("  bob (alice): in the group") && shown.contains("  bob (Bobby): in private"), "{shown}");
+    for format in ["json", "plain"] {
+        assert!(!tail(format).stdout_text().contains("Bobby"), "{format}");
+    }
+}
+
+#[test]
 fn group_pins_nicknames_links_slow_mode_and_readers_work() {
     let env = TestNode::new();
     ["alice", "bob", "carol"].iter().for_each(|name| env.sign_in(name));

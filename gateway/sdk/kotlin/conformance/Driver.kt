@@ -8,6 +8,7 @@ import com.google.gson.Gson
 import com.google.gson.JsonObject
 import com.google.gson.JsonParser
 import kotlinx.coroutines.Dispatchers
+import kotlinx.coroutines.flow.first
 import kotlinx.coroutines.flow.mapNotNull
 import kotlinx.coroutines.launch
 import kotlinx.coroutines.runBlocking
@@ -24,6 +25,7 @@ import skein.SessionTokens
 import skein.SkeinClient
 import skein.SkeinException
 import skein.eventFlow
+import skein.liveTimeline
 import java.io.File
 
 private typealias Event = Map<String, Any>
@@ -82,7 +84,10 @@ private suspend fun SkeinClient.runCommand(command: JsonObject): Event = when (v
         event("queued")
     }
 
-    "list" -> event("stored", "texts" to stored(command).map { it.text })
+    "list" -> {
+        val hasGap = liveTimeline(command.text("conversation")).snapshots.first().gapBeforeSeq != null
+        event("stored", "texts" to stored(command).map { it.text }, "has_gap" to hasGap)
+    }
 
     "list_senders" -> event("senders", "names" to stored(command).map { it.sender.displayName })
 

@@ -124,6 +124,8 @@ val accountTests = listOf(
         val tablet = online(SkeinClient.signIn(options, name, PASSWORD))
         val (own, other) = phone.devices().partition { it.isCurrent }
         assertEquals(1 to options.deviceName, own.size to other.single().name)
+        assertEquals("127.0.0.1", other.single().address)
+        assertNotNull(other.single().signedInMs)
         phone.signOutDevice(other.single().id)
         assertTrue(assertIs<ConnectionState.Closed>(tablet.connectionFlow().last()).isSignedOut)
         assertInvalid("id") { phone.signOutDevice("0") }

@@ -128,7 +128,8 @@ async fn run_command(client: &Client, command: Command) -> Result<Value, Failure
         Command::List { conversation } => {
             let messages = list_messages(client.store(), &conversation)?;
             let texts: Vec<&str> = messages.iter().filter_map(text_or_caption).collect();
-            Ok(json!({"event": "stored", "texts": texts}))
+            let has_gap = client.store().first_after_gap(parse_conversation(&conversation)?)?.is_some();
+            Ok(json!({"event": "stored", "texts": texts, "has_gap": has_gap}))
         }
         Command::ListConversations => {
             let titles = list_titles(client.store())?;

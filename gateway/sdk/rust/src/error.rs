@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use skein_model::Code;
 use skein_protocol::proto;
 
@@ -126,6 +127,24 @@ impl Refusal {
     /// message.
     pub fn is_of_the_moment(&self) -> bool {
         (400..500).contains(&self.number) || (!self.retry_after.is_zero() && self.code() != Some(Code::SlowMode))
+    }
+}
+
+/// The details of a refusal with the code `session_over`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SessionOver {
+    /// The server's present history id, or empty if the server is too old to say. If it differs from the one that the
+    /// device has stored, the server was restored from a backup.
+    pub history: Bytes,
+    /// Whether the account is known to have been deleted or erased.
+    pub is_account_deleted: bool,
+}
+
+impl SessionOver {
+    pub(crate) fn of(error: &proto::Error) -> Option<SessionOver> {
+        (error.code == Code::SessionOver.number())
+            .then(|| SessionOver { history: error.history.clone(), is_account_deleted: error.account_deleted })
     }
 }
 

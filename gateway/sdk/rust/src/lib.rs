@@ -92,7 +92,7 @@ mod types;
 pub use backoff::Backoff;
 pub use clock::MessageClock;
 pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, WebPush, Welcome, ipconf};
-pub use error::{Error, Refusal, TlsProblem};
+pub use error::{Error, Refusal, SessionOver, TlsProblem};
 pub use request::{AccountRef, DeletedUser, UserErasure};
 pub use request::{
     Ban, BanOptions, BanPage, Banned, BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan,

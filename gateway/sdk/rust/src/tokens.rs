@@ -17,7 +17,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 use crate::connection::Dialer;
-use crate::{Connection, Error, MessageClock, Options, TokenSource, Tokens};
+use crate::{Connection, Error, MessageClock, Options, SessionOver, TokenSource, Tokens};
 
 /// An access token that expires sooner than this is refreshed before it is used.
 const EXPIRY_MARGIN_MS: u64 = 2000;
@@ -35,6 +35,7 @@ pub struct RefreshingTokens {
     /// The current tokens. The lock is held during a refresh, because a refresh token can be exchanged only once.
     current: Mutex<CurrentTokens>,
     on_refresh: RefreshCallback,
+    session_over: parking_lot::Mutex<Option<SessionOver>>,
 }
 
 struct CurrentTokens {
@@ -53,6 +54,7 @@ impl RefreshingTokens {
             dialer: Mutex::default(),
             current: Mutex::new(CurrentTokens { tokens, is_saved: true, saving: None }),
             on_refresh: Arc::new(|_| Ok(())),
+            session_over: parking_lot::Mutex::default(),
         }
     }
 
@@ -83,8 +85,9 @@ impl RefreshingTokens {
         if needs_refresh && !current.tokens.refresh_token.is_empty() {
             let (connection, _) =
                 Connection::connect_with(&self.server, self.options.clone(), &mut *self.dialer.lock().await).await?;
-            let tokens = connection.refresh(&current.tokens.refresh_token).await?;
-            *current = CurrentTokens { tokens, is_saved: false, saving: None };
+            let refreshed = connection.refresh(&current.tokens.refresh_token).await;
+            *self.session_over.lock() = connection.session_over();
+            *current = CurrentTokens { tokens: refreshed?, is_saved: false, saving: None };
             self.save(&mut current).await?;
         }
         Ok(current.tokens.access_token.clone())
@@ -109,5 +112,9 @@ impl RefreshingTokens {
 impl TokenSource for RefreshingTokens {
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
         Box::pin(self.current_or_refreshed_access_token(rejected))
+    }
+
+    fn session_over(&self) -> Option<SessionOver> {
+        self.session_over.lock().clone()
     }
 }

@@ -4,7 +4,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use anyhow::anyhow;
@@ -12,6 +12,7 @@ use gateway::client::{
     Connection, Error, Greeting, Options, Progress, Session, SessionOptions, TokenSource, Transfers, Welcome,
 };
 use logstore::id::TimeMs;
+use skein_client::SessionOver;
 use skein_client::store::{Client, Store, Updates};
 
 use crate::common::admin::{self, AdminArgs};
@@ -101,8 +102,12 @@ impl Identity {
         let server = server_of(globals, Some(&profile));
         let device = profile.device.clone();
         let saved = SavedProfile { profiles, name };
-        let tokens =
-            Arc::new(ProfileTokenSource { saved: saved.clone(), server: server.clone(), options: options.clone() });
+        let tokens = Arc::new(ProfileTokenSource {
+            saved: saved.clone(),
+            server: server.clone(),
+            options: options.clone(),
+            session_over: OnceLock::new(),
+        });
         Ok(Identity { server, options, saved: Some(saved), tokens, device })
     }
 
@@ -188,11 +193,16 @@ struct ProfileTokenSource {
     saved: SavedProfile,
     server: String,
     options: Options,
+    session_over: OnceLock<SessionOver>,
 }
 
 impl TokenSource for ProfileTokenSource {
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>> {
         Box::pin(async move { self.load_or_refresh_access_token(rejected).await.map_err(into_client_error) })
+    }
+
+    fn session_over(&self) -> Option<SessionOver> {
+        self.session_over.get().cloned()
     }
 }
 
@@ -209,7 +219,11 @@ impl ProfileTokenSource {
         let mut profile = self.load()?;
         if profile.access_token == seen || !has_fresh_access_token(&profile) {
             let (connection, _) = Connection::connect(&self.server, self.options.clone()).await?;
-            profile.set_tokens(&connection.refresh(&profile.refresh_token).await?);
+            let refreshed = connection.refresh(&profile.refresh_token).await;
+            if let Some(details) = connection.session_over() {
+                self.session_over.get_or_init(|| details);
+            }
+            profile.set_tokens(&refreshed?);
             self.saved.profiles.save(&self.saved.name, &profile)?;
         }
         drop(lock);

@@ -4,6 +4,7 @@ use anyhow::anyhow;
 use clap::{ArgGroup, Subcommand};
 use gateway::client::{SessionInfo, SignOut};
 use serde::Serialize;
+use skein_client::ConnectedDevice;
 
 use super::identity::Identity;
 use crate::common::exit::Failure;
@@ -42,16 +43,32 @@ struct SessionRow {
     expires: String,
     minted: bool,
     current: bool,
+    /// Known only while the device is connected, as is `signed_in`.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    address: String,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    signed_in: String,
 }
 
 impl Row for SessionRow {
-    const COLUMNS: &'static [&'static str] = &["session", "device", "class", "client", "used", "expires", "current"];
+    const COLUMNS: &'static [&'static str] =
+        &["session", "device", "class", "client", "used", "expires", "current", "address", "signed in"];
 
     fn cells(&self) -> Vec<String> {
         let current = if self.current { "yes" } else { "" };
-        [&*self.session, &self.device, self.class, &self.client, &self.used, &self.expires, current]
-            .map(String::from)
-            .into()
+        [
+            &*self.session,
+            &self.device,
+            self.class,
+            &self.client,
+            &self.used,
+            &self.expires,
+            current,
+            &self.address,
+            &self.signed_in,
+        ]
+        .map(String::from)
+        .into()
     }
 }
 
@@ -72,10 +89,12 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
             }
         }
     }
-    printer.list(&connection.sessions().await?.into_iter().map(session_row).collect::<Vec<_>>())
+    let (sessions, connected) = (connection.sessions().await?, connection.connected_devices().await?);
+    printer.list(&sessions.into_iter().map(|open| session_row(open, &connected)).collect::<Vec<_>>())
 }
 
-fn session_row(open: SessionInfo) -> SessionRow {
+fn session_row(open: SessionInfo, connected: &[ConnectedDevice]) -> SessionRow {
+    let connected = open.find_connected(connected);
     SessionRow {
         session: open.id.to_string(),
         device: open.device,
@@ -88,5 +107,7 @@ fn session_row(open: SessionInfo) -> SessionRow {
         expires: log_time(open.expires),
         minted: open.is_minted,
         current: open.is_current,
+        address: connected.map(|device| device.address.clone()).unwrap_or_default(),
+        signed_in: connected.map(|device| log_time(device.signed_in)).unwrap_or_default(),
     }
 }

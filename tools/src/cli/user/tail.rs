@@ -19,7 +19,7 @@ use super::stop::shutdown_signal;
 use super::stream_lines::StreamLines;
 use super::target::OptionalTarget;
 use crate::common::exit::Failure;
-use crate::common::output::{GlobalOptions, Printer};
+use crate::common::output::{Format, GlobalOptions, Printer};
 
 /// Number of recent records shown for a conversation with no saved progress.
 const INITIAL_RECORDS_SHOWN: u64 = 200;
@@ -183,6 +183,7 @@ impl TailPrinter<'_> {
         let records: Vec<Record> =
             group.iter().filter_map(|event| self.shown.record_to_print(event)).cloned().collect();
         self.side.fetch_for_records(&mut self.names, &records).await?;
+        self.side.fetch_nicknames(&mut self.names, &records, self.printer.format()).await;
         let mut is_over = self.args.limit == Some(0);
         for event in &group {
             if is_over {
@@ -271,6 +272,13 @@ impl SideConnection<'_> {
                 return Err(failure);
             }
             tokio::time::sleep(SAVE_INTERVAL).await;
+        }
+    }
+
+    /// Looks up the senders' nicknames, if `format` shows them.
+    pub async fn fetch_nicknames(&self, names: &mut UserNameCache, records: &[Record], format: Format) {
+        if let Some(signed) = self.signed.as_ref().filter(|_| format == Format::Table && !records.is_empty()) {
+            names.nicknames.update(&signed.connection, records).await;
         }
     }
 

@@ -36,9 +36,16 @@ def check_sees(world: World, user: str, texts: str, name: str | None) -> None:
         world.driver(user).take_message(world.conversation(name).id, text)
 
 
-@step(r"(\w+) stores (.+?)" + IN_CONVERSATION)
-def check_stores(world: World, user: str, texts: str, name: str | None) -> None:
-    await_texts(lambda: world.driver(user).list_stored(world.conversation(name).id), expand(texts))
+@step(r"(\w+) stores (.+?)( last)?" + IN_CONVERSATION)
+def check_stores(world: World, user: str, texts: str, last: str | None, name: str | None) -> None:
+    first = -len(expand(texts)) if last else 0
+    await_texts(lambda: world.driver(user).list_stored(world.conversation(name).id)[first:], expand(texts))
+
+
+@step(r"(\w+) shows (a|no) gap" + IN_CONVERSATION)
+def check_gap(world: World, user: str, expected: str, name: str | None) -> None:
+    command = {"command": "list", "conversation": world.conversation(name).id}
+    await_texts(lambda: ["a" if world.driver(user).ask(command, "stored")["has_gap"] else "no"], [expected])
 
 
 @step(r"(\w+) has (.+?) (waiting|failed)" + IN_CONVERSATION)

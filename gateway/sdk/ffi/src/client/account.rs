@@ -17,6 +17,12 @@ impl SkeinClient {
         self.device.user.lock().as_ref().map(|user| user.id.to_string())
     }
 
+    /// Whether the client has closed because the account was deleted. `queuedMessages` then lists the unsent messages
+    /// until `shutdown`, which deletes them.
+    pub fn is_account_deleted(&self) -> bool {
+        self.device.client().is_ok_and(|client| client.store().is_account_deleted())
+    }
+
     /// Changes the password, and signs out the user's other devices.
     pub async fn change_password(&self, old_password: String, new_password: String) -> Result<(), SkeinError> {
         self.device

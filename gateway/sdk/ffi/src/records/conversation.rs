@@ -59,4 +59,8 @@ pub struct TimelineSnapshot {
     pub has_older: bool,
     /// Whether the stretch ends before the newest message.
     pub has_newer: bool,
+    /// Set if messages are missing before the one with this `seq`, because the server cannot read them. They arrive
+    /// once it is repaired.
+    #[uniffi(default = None)]
+    pub gap_before_seq: Option<i64>,
 }

@@ -30,9 +30,15 @@ pub struct SignedInDevice {
     pub is_connected: bool,
     /// Whether it is this device.
     pub is_current: bool,
+    /// Its IP address as the server sees it. Known only while it is connected.
+    #[uniffi(default = None)]
+    pub address: Option<String>,
+    /// When it signed in. Known only while it is connected.
+    #[uniffi(default = None)]
+    pub signed_in_ms: Option<i64>,
 }
 
-/// What a UnifiedPush app needs to subscribe.
+/// The server's Web Push provider, with which a UnifiedPush app subscribes.
 #[derive(Clone, Debug, uniffi::Record)]
 pub struct WebPushProvider {
     /// The provider's name for `setPushToken`.
@@ -49,9 +55,12 @@ impl SignedInDevice {
             3 => DeviceKind::Desktop,
             _ => DeviceKind::Other,
         };
+        let connected = session.find_connected(connected);
         SignedInDevice {
             id: session.id.to_string(),
-            is_connected: !session.device.is_empty() && connected.iter().any(|device| device.name == session.device),
+            is_connected: connected.is_some(),
+            address: connected.map(|device| device.address.clone()).filter(|address| !address.is_empty()),
+            signed_in_ms: connected.and_then(|device| optional_time(device.signed_in)),
             name: session.device,
             kind,
             client: session.client,

@@ -64,6 +64,9 @@ pub struct ChatMessage {
     /// Whether the message is queued or refused, and `editQueued` and `cancelQueued` can still change it.
     #[uniffi(default = false)]
     pub can_change_queued: bool,
+    /// Set if this is a queued edit, which a restore has lost. `retry` applies it to the message with this `seq`.
+    #[uniffi(default = None)]
+    pub edit_of: Option<i64>,
 }
 
 /// The result of editing or cancelling a queued message.

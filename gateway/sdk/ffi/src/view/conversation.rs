@@ -42,8 +42,13 @@ impl View<'_> {
         let stored: BTreeSet<&str> = messages.iter().map(|message| message.id.as_str()).collect();
         queued.retain(|message| !stretch.has_newer && !stored.contains(message.id.as_str()));
         messages.append(&mut queued);
-        let conversation = self.conversation(window.conversation)?;
-        Ok(TimelineSnapshot { conversation, messages, has_older: stretch.has_older, has_newer: stretch.has_newer })
+        Ok(TimelineSnapshot {
+            conversation: self.conversation(window.conversation)?,
+            messages,
+            has_older: stretch.has_older,
+            has_newer: stretch.has_newer,
+            gap_before_seq: self.store.first_after_gap(window.conversation)?.map(|seq| signed(seq.0)),
+        })
     }
 
     fn summarize_conversation(&mut self, stored: Conversation) -> Result<ConversationSummary, SkeinError> {

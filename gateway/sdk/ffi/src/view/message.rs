@@ -54,6 +54,7 @@ impl View<'_> {
             upload: self.upload(queued.id, &queued.files),
             refusal: queued.refusal.map(SendRefusal::from).map(describe),
             can_change_queued: queued.is_editable,
+            edit_of: queued.edit_of.map(|seq| signed(seq.0)),
             pending_files: PendingFile::pair(queued.files),
             ..message
         })
@@ -96,6 +97,7 @@ impl View<'_> {
             is_imported: record.client_msg_id.is_imported(),
             files: files.unwrap_or_default(),
             can_change_queued: false,
+            edit_of: None,
         })
     }
 

@@ -26,7 +26,7 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Refusal, Tls};
+use crate::{Error, Refusal, SessionOver, Tls};
 
 mod dial;
 mod hello;
@@ -106,6 +106,7 @@ struct ConnectionState {
     /// When bytes last arrived from the server.
     last_arrival: Mutex<Instant>,
     web_push: Mutex<Option<WebPush>>,
+    session_over: Mutex<Option<SessionOver>>,
 }
 
 #[derive(Default)]
@@ -193,6 +194,7 @@ impl Connection {
             request_timeout: options.request_timeout,
             last_arrival: Mutex::new(Instant::now()),
             web_push: Mutex::default(),
+            session_over: Mutex::default(),
         });
         let (sender, receiver) = mpsc::channel(options.pushes_max.max(1));
         let (read_half, write_half) = tokio::io::split(stream);
@@ -251,6 +253,11 @@ impl Connection {
     pub async fn closed(&self) -> Error {
         self.handle.shared.stop.cancelled().await;
         self.handle.shared.closed_error()
+    }
+
+    /// The details of the latest request on this connection that was refused with `session_over`.
+    pub fn session_over(&self) -> Option<SessionOver> {
+        self.handle.shared.session_over.lock().clone()
     }
 
     /// The server's limit on the size of a message's text.
@@ -464,16 +471,19 @@ async fn handle_frame(shared: &ConnectionState, frame: Frame, pushes: &mpsc::Sen
     let waiting = shared.calls.lock().take_waiter(frame.header.request_id);
     // No caller is waiting for the response to a ping or to an abandoned request.
     if let Some(waiting) = waiting {
-        let _ = waiting.send(response_body_or_error(frame));
+        let _ = waiting.send(response_body_or_error(shared, frame));
     }
     Ok(())
 }
 
-fn response_body_or_error(frame: Frame) -> Result<Bytes, Error> {
+fn response_body_or_error(shared: &ConnectionState, frame: Frame) -> Result<Bytes, Error> {
     if frame.header.flags & frame::FLAG_ERROR == 0 {
         return Ok(frame.body);
     }
     let error: proto::Error = push::decode_body(frame.body)?;
+    if let Some(details) = SessionOver::of(&error) {
+        *shared.session_over.lock() = Some(details);
+    }
     Err(Error::Refused(error.into()))
 }
 

@@ -145,7 +145,7 @@ pub struct ClusterOverview {
     pub splits: Vec<ShardSplit>,
     /// Whether a rebalance follows the splits, and has not started yet.
     pub is_rebalance_pending: bool,
-    /// What needs an operator soon on any node or gateway, as text.
+    /// The problems of any node or gateway that need an operator soon, as text.
     pub warnings: Vec<String>,
     /// Roughly how far the clock of each gateway's machine is ahead of the cluster's time, by the gateway's address.
     pub gateway_clocks_ahead_ms: std::collections::BTreeMap<String, i64>,

@@ -22,7 +22,7 @@ pub struct NodeHealth {
     pub scrubbed_files: u32,
     /// The number of corrupt or missing files that the current or last scrub has found.
     pub scrub_findings: u32,
-    /// What needs an operator soon, such as a certificate that is about to expire.
+    /// The problems that need an operator soon, such as a certificate that is about to expire.
     pub warnings: Vec<String>,
 }
 

@@ -22,7 +22,7 @@ pub struct ImportLook {
     pub conversations: Vec<ImportPlace>,
 }
 
-/// What an import needs to know about a conversation that already exists on the server.
+/// The state of a conversation that already exists on the server, for an import.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ImportPlace {
     /// The conversation.

@@ -21,7 +21,7 @@ pub enum NodeAction {
     Cancel,
 }
 
-/// What becomes of the media files that a removed node stores in its own directory.
+/// The handling of the media files that a removed node stores in its own directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeMedia {

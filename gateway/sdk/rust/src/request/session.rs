@@ -44,6 +44,18 @@ pub struct ConnectedDevice {
     pub is_in_background: bool,
     /// Whether this is the connection that asked.
     pub is_current: bool,
+    /// The device's IP address as the server sees it. Empty if unknown.
+    pub address: String,
+    /// When the device's session began. 0 if unknown.
+    pub signed_in: TimeMs,
+}
+
+impl SessionInfo {
+    /// Finds the session's device among the connected ones, by its name.
+    pub fn find_connected<'a>(&self, connected: &'a [ConnectedDevice]) -> Option<&'a ConnectedDevice> {
+        let named = connected.iter().filter(|device| !self.device.is_empty() && device.name == self.device);
+        named.max_by_key(|device| device.is_current == self.is_current)
+    }
 }
 
 /// The sessions that [`Connection::sign_out`] ends.
@@ -89,6 +101,8 @@ impl Connection {
             since: TimeMs(one.since_ms),
             is_in_background: one.background,
             is_current: one.this_one,
+            address: one.address,
+            signed_in: TimeMs(one.signed_in_ms),
         };
         Ok(list.devices.into_iter().map(device).collect())
     }

@@ -4,18 +4,18 @@
 //! One task (`driver`) runs the session, using the logic in [`Inbox`] and [`Outbox`]. The holder of a
 //! [`Session`] must keep consuming its events. Otherwise nothing more is read from the connection, including acks.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skein_ids::ConversationId;
+use skein_ids::{ConversationId, SeqId};
 use skein_model::DeviceClass;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
-use crate::{Connection, Error, Interest, MessageClock, Options, Outgoing, Push, SendOutcome, User};
+use crate::{Connection, Error, Interest, MessageClock, Options, Outgoing, Push, SendOutcome, SessionOver, User};
 use driver::{Driver, DriverChannels, EstablishedConnection};
 
 mod control;
@@ -50,6 +50,12 @@ pub trait TokenSource: Send + Sync + 'static {
     /// server rejected it or because it is about to expire. The call is cancelled if the network changes or the session
     /// is closed or suspended. After 60 s it is cancelled too, and repeated later.
     fn token(&self, rejected: bool) -> Pin<Box<dyn Future<Output = Result<String, Error>> + Send + '_>>;
+
+    /// The details of the `session_over` with which `token` has failed, from [`Connection::session_over`]. Without
+    /// them, a restore of the server and a deleted account both look like a sign-out.
+    fn session_over(&self) -> Option<SessionOver> {
+        None
+    }
 }
 
 /// Asks `source` for a token, with a time limit.
@@ -157,7 +163,7 @@ pub struct Session {
     control: SessionControl,
     events: mpsc::Receiver<Vec<Event>>,
     buffered: VecDeque<Event>,
-    end: watch::Receiver<Option<Error>>,
+    end: watch::Receiver<Option<(Error, Option<SessionOver>)>>,
     task: AbortHandle,
 }
 
@@ -166,8 +172,11 @@ pub struct Session {
 pub struct SessionSender {
     commands: mpsc::Sender<Vec<(Outgoing, OutcomeSender)>>,
     current: watch::Receiver<Option<CurrentConnection>>,
-    unreadable: watch::Receiver<BTreeSet<ConversationId>>,
+    unreadable: watch::Receiver<UnreadableHeads>,
 }
+
+/// The conversations whose missed records the server fails to return, each with its newest seq_id.
+type UnreadableHeads = BTreeMap<ConversationId, SeqId>;
 
 type OutcomeSender = oneshot::Sender<SendOutcome>;
 
@@ -269,9 +278,14 @@ impl Session {
         }
     }
 
+    /// The details of the `session_over` with which the session has ended, if it has.
+    pub fn session_over(&self) -> Option<SessionOver> {
+        self.end.borrow().as_ref().and_then(|(_, details)| details.clone())
+    }
+
     async fn end_reason(&mut self) -> Error {
         let ended = self.end.wait_for(Option::is_some).await;
-        let reason = ended.ok().and_then(|reason| reason.clone());
+        let reason = ended.ok().and_then(|end| end.clone()).map(|(reason, _)| reason);
         reason.unwrap_or_else(|| Error::Closed { reason: "the session ended".into() })
     }
 }
@@ -295,7 +309,7 @@ impl PreparedSession {
         let (commands, command_queue) = mpsc::channel(QUEUED_SENDS_MAX);
         let (event_queue, events) = mpsc::channel(QUEUED_EVENT_BATCHES_MAX);
         let (current, current_receiver) = watch::channel(None);
-        let (unreadable, unreadable_receiver) = watch::channel(BTreeSet::new());
+        let (unreadable, unreadable_receiver) = watch::channel(UnreadableHeads::new());
         let channels = DriverChannels { commands: command_queue, events: event_queue, current, unreadable, observer };
         let driver = Driver::new(server, options, tokens, channels, control.clone());
         let sender = SessionSender { commands, current: current_receiver, unreadable: unreadable_receiver };
@@ -310,7 +324,7 @@ impl PreparedSession {
             let error = driver.run(first).await;
             // Publish the error before the driver is dropped, so that the reason is available when pending `Ticket`s
             // fail.
-            let _ = end.send(Some(error));
+            let _ = end.send(Some((error, driver.session_over.take())));
         });
         Session { sender, control, events, buffered: VecDeque::new(), end: end_receiver, task: task.abort_handle() }
     }
@@ -351,7 +365,13 @@ impl SessionSender {
     /// The conversations whose missed records the server fails to return, as when its copy is damaged. Their later
     /// records wait, while the session keeps trying. Other conversations are not affected.
     pub fn unreadable_conversations(&self) -> BTreeSet<ConversationId> {
-        self.unreadable.borrow().clone()
+        self.unreadable.borrow().keys().copied().collect()
+    }
+
+    /// Follows the unreadable conversations and their newest seq_ids.
+    #[cfg(feature = "sqlite")]
+    pub(crate) fn watch_unreadable(&self) -> watch::Receiver<UnreadableHeads> {
+        self.unreadable.clone()
     }
 
     /// Whether the session has ended for good.

@@ -1,7 +1,9 @@
 //! A session that has ended leaves only what the user wrote in its store, and the next user gets nothing.
 
-use skein_client::store::{NewFile, PresentUser, Store, StoreError};
-use skein_client::{Code, Progress, SeqId, SignOut, UserId};
+use std::sync::Arc;
+
+use skein_client::store::{Client, NewFile, PresentUser, Store, StoreError};
+use skein_client::{Code, Options, Progress, RefreshingTokens, SeqId, SessionOptions, SignOut, TimeMs, Tokens, UserId};
 
 use crate::harness::{Device, Server, post};
 
@@ -88,6 +90,29 @@ async fn a_store_is_claimed_offline_by_name_or_id_and_refuses_other_tokens() {
     bob.stop().await;
     store.claim(&PresentUser::with_id(UserId(7))).unwrap();
     assert_eq!((store.conversation(chat).unwrap(), store.user().unwrap().unwrap().id), (None, UserId(7)));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_accounts_queue_can_be_read_until_the_store_is_closed() {
+    let server = Server::start().await;
+    let (_alice, chat) = server.open_chat().await;
+    let expired = Tokens { access_expires: TimeMs(0), ..server.login("bob").await };
+    server.start_device("bob").await.stop().await;
+    let bob = server.start_offline_device("bob").await;
+    bob.client.send_text(chat, "anchovy").await.unwrap();
+    bob.stop().await;
+    server.connect("bob").await.delete_account("bob-demo", false).await.unwrap();
+
+    let tokens = Arc::new(RefreshingTokens::new(&server.address, Options::default(), expired));
+    let store = Store::open(server.store_path("bob")).unwrap();
+    let (client, updates) = Client::start(&server.address, SessionOptions::default(), tokens, store.clone());
+    let mut bob = Device { client, updates, store };
+    assert_eq!(code_of(bob.wait_for_failure().await), Some(Code::SessionOver));
+    assert!(bob.store.is_account_deleted());
+    assert_eq!(bob.store.queued(None).unwrap()[0].message.content, "anchovy");
+    drop(bob);
+    server.wait_until_files_hold("bob", &[], &["anchovy"]).await;
     server.stop().await;
 }
 

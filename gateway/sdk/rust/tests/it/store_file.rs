@@ -67,6 +67,12 @@ fn a_store_of_version_5_keeps_the_same() {
     assert_store_is_whole("store_v5.sqlite");
 }
 
+/// The same store, with version 6 of the schema.
+#[test]
+fn a_store_of_version_6_keeps_the_same() {
+    assert_store_is_whole("store_v6.sqlite");
+}
+
 fn assert_store_is_whole(name: &str) {
     let dir = tempfile::tempdir().unwrap();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it");

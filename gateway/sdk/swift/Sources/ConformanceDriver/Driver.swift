@@ -32,7 +32,10 @@ actor Driver {
             try write("queued")
         case .list(let conversation):
             let messages = try await stored(in: conversation)
-            try write("stored", ["texts": messages.map(\.text)])
+            let observer = try client.observeTimeline(conversation: conversation)
+            defer { observer.cancel() }
+            let timeline = try await observer.next()
+            try write("stored", ["texts": messages.map(\.text), "has_gap": timeline?.gapBeforeSeq != nil])
         case .listConversations:
             let titles = try await client.conversations(limit: .max).conversations.map(\.title)
             try write("conversations", ["titles": titles.filter { !$0.isEmpty }])

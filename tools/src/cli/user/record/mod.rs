@@ -19,7 +19,9 @@ use crate::common::exit::Failure;
 use crate::common::ids::{format_as_uuid, kind_name};
 use crate::common::output::{Format, Printer, Row, escape_controls};
 use crate::common::time::log_time;
+use nicknames::Nicknames;
 
+mod nicknames;
 mod structured;
 
 /// Maximum number of user ids in one request to look up users.
@@ -36,6 +38,8 @@ pub struct RecordRow {
     server_msg_id: String,
     client_msg_id: String,
     sender: String,
+    #[serde(skip)]
+    nickname: String,
     sent_at: String,
     #[serde(skip_serializing_if = "is_zero")]
     ordinal: u64,
@@ -252,6 +256,7 @@ impl RecordRow {
             server_msg_id: record.server_msg_id.to_string(),
             client_msg_id: format_as_uuid(record.client_msg_id),
             sender: names.of(displayed_sender(record)),
+            nickname: names.nicknames.of(record.conversation, record.sender).into(),
             sent_at: log_time(record.sent_at),
             ordinal: record.ordinal.0,
             text,
@@ -356,7 +361,10 @@ impl RecordRow {
             }
             // The sender's name is empty only for system messages.
             _ if self.sender.is_empty() => format!("{clock}  * "),
-            _ => format!("{clock}  {}: ", escape_controls(&self.sender)),
+            _ if self.nickname.is_empty() || self.nickname == self.sender => {
+                format!("{clock}  {}: ", escape_controls(&self.sender))
+            }
+            _ => format!("{clock}  {} ({}): ", escape_controls(&self.sender), escape_controls(&self.nickname)),
         }
     }
 }
@@ -393,6 +401,8 @@ pub fn print(printer: &mut Printer, record: &Record, names: &UserNameCache) -> R
 #[derive(Default)]
 pub struct UserNameCache {
     known: HashMap<UserId, String>,
+    /// Empty unless the command keeps them up to date.
+    pub nicknames: Nicknames,
 }
 
 impl UserNameCache {
@@ -546,7 +556,8 @@ mod tests {
     }
 
     pub(super) fn sample_user_names() -> UserNameCache {
-        UserNameCache { known: [(UserId(7), "alice".into()), (UserId(8), "bob".into())].into_iter().collect() }
+        let known = [(UserId(7), "alice".into()), (UserId(8), "bob".into())].into_iter().collect();
+        UserNameCache { known, ..UserNameCache::default() }
     }
 
     #[test]

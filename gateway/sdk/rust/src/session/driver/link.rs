@@ -32,7 +32,9 @@ impl Driver {
     pub(in crate::session) async fn connect(&mut self) -> Result<EstablishedConnection, Error> {
         let (mut rejected, mut interest) = (false, self.settings.interest.clone());
         loop {
-            let token = ask_for_token(&*self.tokens, rejected).await?;
+            let token = ask_for_token(&*self.tokens, rejected).await;
+            self.session_over = token.as_ref().err().and_then(|_| self.tokens.session_over());
+            let token = token?;
             match self.handshake(token, interest.clone()).await {
                 Err(error) if !rejected && error.code() == Some(Code::Unauthenticated) => rejected = true,
                 Err(error) if interest != Interest::All && is_too_large(&error) => interest = Interest::All,
@@ -46,7 +48,9 @@ impl Driver {
         let (connection, pushes) =
             Connection::connect_with(&self.server, self.options.connection.clone(), &mut self.dialer).await?;
         let (greeting, began) = (self.greeting(token.clone(), interest.clone()), Instant::now());
-        let welcome = connection.hello_with_capabilities(greeting, &[capability::SPARSE_CURSOR]).await?;
+        let welcome = connection.hello_with_capabilities(greeting, &[capability::SPARSE_CURSOR]).await;
+        self.session_over = connection.session_over();
+        let welcome = welcome?;
         self.pacer.connected(began.elapsed().as_millis() as u64);
         self.channels.observer.connected();
         self.inbox.connected(welcome.user.id, &welcome.history);

@@ -1,6 +1,5 @@
 //! The background task of a session: a single event loop.
 
-use std::collections::BTreeSet;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,7 +7,6 @@ use std::time::Duration;
 
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use skein_ids::ConversationId;
 use skein_model::{Code, Presence};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
@@ -20,11 +18,11 @@ use super::outbox::{BatchLimits, Outbox};
 use super::pacer::{PacedRead, Pacer, wire_bytes};
 use super::stall::StallDetector;
 use super::streams::{StreamId, Streams};
-use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource};
+use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource, UnreadableHeads};
 use crate::connection::Dialer;
 use crate::{
     Connection, Error, Event, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record, Refusal, SendOutcome,
-    StreamSnapshot, Welcome,
+    SessionOver, StreamSnapshot, Welcome,
 };
 
 mod link;
@@ -36,7 +34,7 @@ pub(super) struct DriverChannels {
     pub(super) commands: mpsc::Receiver<Vec<(Outgoing, OutcomeSender)>>,
     pub(super) events: mpsc::Sender<Vec<Event>>,
     pub(super) current: watch::Sender<Option<CurrentConnection>>,
-    pub(super) unreadable: watch::Sender<BTreeSet<ConversationId>>,
+    pub(super) unreadable: watch::Sender<UnreadableHeads>,
     pub(super) observer: Box<dyn PushObserver>,
 }
 
@@ -62,6 +60,8 @@ pub(super) struct Driver {
     /// Whether the last connection ended before it had caught up.
     was_catch_up_cut_off: bool,
     stall: StallDetector,
+    /// Set if the latest attempt to connect was refused with `session_over`.
+    pub(super) session_over: Option<SessionOver>,
 }
 
 /// A connection that has completed `hello`.
@@ -140,6 +140,7 @@ impl Driver {
             senders_gone: false,
             was_catch_up_cut_off: false,
             stall: StallDetector::default(),
+            session_over: None,
         };
         driver.read_settings();
         driver
@@ -392,8 +393,9 @@ impl Driver {
     }
 
     fn publish_unreadable(&self) {
-        if *self.channels.unreadable.borrow() != *self.inbox.unreadable() {
-            self.channels.unreadable.send_replace(self.inbox.unreadable().clone());
+        let heads = self.inbox.unreadable_heads();
+        if *self.channels.unreadable.borrow() != heads {
+            self.channels.unreadable.send_replace(heads);
         }
     }
 

@@ -5,10 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use skein_ids::ConversationId;
+use skein_ids::{ConversationId, SeqId};
 
 use super::{BEHIND_RETRY_MS, Fill, Inbox};
 use crate::Event;
+use crate::session::UnreadableHeads;
 
 /// After this many failed reads in a row, the catch-up no longer waits for the conversation.
 const AWAITED_FAILURES_MAX: u32 = 3;
@@ -33,5 +34,9 @@ impl Inbox {
     /// The conversations whose reads keep failing.
     pub fn unreadable(&self) -> &BTreeSet<ConversationId> {
         &self.unreadable
+    }
+
+    pub(in crate::session) fn unreadable_heads(&self) -> UnreadableHeads {
+        self.unreadable.iter().filter_map(|id| Some((*id, SeqId(self.conversations.get(id)?.head)))).collect()
     }
 }

@@ -1,8 +1,9 @@
 //! A client that keeps a [`Store`] in sync with the server, and works while the server is unreachable.
 //!
-//! One task runs six loops: `receive` stores the session's events, `send` empties the send queue, `upload` uploads the
+//! One task runs seven loops: `receive` stores the session's events, `send` empties the send queue, `upload` uploads the
 //! queue's files, `refresh` fetches the data that the server does not push, `audit` looks for text that it has removed
-//! unannounced, and `expire` deletes expired messages. They all start over when damage has emptied the store.
+//! unannounced, `gaps` reads the messages that follow damaged history, and `expire` deletes expired messages. They all
+//! start over when damage has emptied the store.
 //!
 //! Invariants:
 //!
@@ -24,14 +25,15 @@ use super::tables::repeat_after_repair;
 use super::{QueueChange, QueueId, QueuedMessage, Store, StoreError};
 use crate::session::is_retryable;
 use crate::{
-    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionSender,
-    StreamWriter, Tls, TokenSource, Transfers,
+    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionOver,
+    SessionSender, StreamWriter, Tls, TokenSource, Transfers,
 };
 
 mod audit;
 mod contacts;
 mod expire;
 mod files;
+mod gaps;
 mod history;
 mod lifecycle;
 mod members;
@@ -74,6 +76,7 @@ struct SharedClientState {
     /// Keeps messages in the order of the application's calls while a file is being copied.
     enqueue_turn: Mutex<()>,
     wake_send: Notify,
+    wake_edits: Notify,
     wake_upload: Notify,
     wake_refresh: Notify,
     wake_expire: Notify,
@@ -81,6 +84,8 @@ struct SharedClientState {
     /// Whether the current connection has caught up. Until then, the link is left to the list and its names.
     is_caught_up: watch::Sender<bool>,
     has_signed_out: AtomicBool,
+    /// Set when the server has ended the session.
+    session_over: OnceLock<SessionOver>,
     stop: CancellationToken,
 }
 
@@ -119,12 +124,14 @@ impl Client {
             transfers: OnceLock::new(),
             enqueue_turn: Mutex::new(()),
             wake_send: Notify::new(),
+            wake_edits: Notify::new(),
             wake_upload: Notify::new(),
             wake_refresh: Notify::new(),
             wake_expire: Notify::new(),
             are_contacts_stale: AtomicBool::new(true),
             is_caught_up: watch::Sender::new(false),
             has_signed_out: AtomicBool::new(false),
+            session_over: OnceLock::new(),
             stop: CancellationToken::new(),
         });
         let (updates, receiver) = mpsc::channel(QUEUED_UPDATES_MAX);
@@ -155,8 +162,8 @@ impl Client {
         Ok(link.sender.open_stream(conversation, extras).await?)
     }
 
-    /// Queues a message that the server refused for sending again, as a new message. Returns `None` if `id` does not
-    /// identify a refused message.
+    /// Queues a message that the server refused for sending again, as a new message. A lost edit is made again
+    /// instead. Returns `None` if `id` does not identify a refused message.
     pub async fn retry(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
         self.change_queue(move |store| store.requeue_refused(id)).await
     }
@@ -233,7 +240,8 @@ impl Client {
         self.shared.link.borrow().as_ref().map(|link| link.connection.clone()).ok_or(StoreError::Offline)
     }
 
-    /// Like [`SessionSender::unreadable_conversations`]. Empty while the client is offline.
+    /// Like [`SessionSender::unreadable_conversations`]. Empty while the client is offline. The store shows their later
+    /// messages nevertheless, from [`Store::first_after_gap`].
     pub fn unreadable_conversations(&self) -> BTreeSet<ConversationId> {
         self.shared.link.borrow().as_ref().map(|link| link.sender.unreadable_conversations()).unwrap_or_default()
     }
@@ -259,6 +267,7 @@ impl Client {
             let result = repeat_after_repair(|| change(store));
             shared.wake_send.notify_one();
             shared.wake_upload.notify_one();
+            shared.wake_edits.notify_one();
             shared.wake_expire.notify_one();
             result
         };
@@ -321,6 +330,7 @@ impl Worker {
             ended = self.upload_queued_files() => ended,
             ended = self.refresh_when_woken() => ended,
             ended = self.audit_periodically() => ended,
+            ended = self.read_past_gaps() => ended,
             ended = self.expire_messages() => ended,
             _ = repairs.changed() => Err(repaired_error()),
             () = self.shared.stop.cancelled() => Err(stopped_error()),

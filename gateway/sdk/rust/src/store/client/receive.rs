@@ -38,7 +38,11 @@ impl Worker {
         let mut session = CloseOnDrop(Session::start_offline(server, options, tokens, self.shared.control.clone()));
         let sender = session.0.sender();
         loop {
-            let events = take_events(&mut session.0).await?;
+            let events = take_events(&mut session.0).await;
+            if let Some(details) = session.0.session_over() {
+                self.shared.session_over.get_or_init(|| details);
+            }
+            let events = events?;
             let apply = move |store: &Store| Ok(store.apply_unless_repaired(repair_id, &events)?.then_some(events));
             let events = self.shared.with_store(apply).await?.ok_or_else(repaired_error)?;
             self.trigger_background_work_for_events(&events, &sender).await?;

@@ -4,22 +4,26 @@
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
+use std::time::Duration;
 
 use tokio::sync::mpsc;
 
-use super::{Store, StoreError, Update, Worker};
-use crate::Ticket;
+use super::{Store, StoreError, Update, Worker, is_temporary};
 use crate::store::QueueId;
+use crate::{Error, Outgoing, Ticket};
 
 /// Maximum number of messages that one database transaction takes from the send queue, or whose outcomes it stores.
 const BATCH_MESSAGES_MAX: usize = 256;
 /// Maximum number of submitted messages that may await their outcome. Further messages stay queued in the local store.
 const WAITING_TICKETS_MAX: usize = 1024;
+/// The pause after an edit that has failed for now.
+const EDIT_RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 impl Worker {
     pub(super) async fn send_queued_messages(&self) -> Result<Infallible, StoreError> {
         let (submitted, unsettled) = mpsc::channel(WAITING_TICKETS_MAX);
-        tokio::try_join!(self.submit_messages(submitted), self.record_and_report_send_outcomes(unsettled))?;
+        let outcomes = self.record_and_report_send_outcomes(unsettled);
+        tokio::try_join!(self.submit_messages(submitted), outcomes, self.submit_edits())?;
         // The session has ended. The receiving loop stores its last events and reports the reason.
         std::future::pending().await
     }
@@ -43,6 +47,27 @@ impl Worker {
                 if submitted.send(pending).await.is_err() {
                     return Ok(());
                 }
+            }
+        }
+    }
+
+    /// Makes the queued edits, one at a time. Each is one that a restore had lost, and that the user has retried.
+    async fn submit_edits(&self) -> Result<(), StoreError> {
+        loop {
+            let connection = self.shared.wait_for_link().await.connection;
+            let Some((id, seq, edit)) = self.shared.with_store(Store::prepare_edit).await? else {
+                self.shared.wake_edits.notified().await;
+                continue;
+            };
+            let Outgoing { conversation, client_msg_id, content, extras, .. } = edit;
+            match connection.edit_replacing_extra((conversation, seq), client_msg_id, content, extras).await {
+                Ok(record) => self.shared.with_store(move |store| store.finish_edit(id, record)).await?,
+                Err(Error::Refused(refusal)) if !is_temporary(&refusal.clone().into()) => {
+                    let outcomes = [(id, Err(refusal.clone()))];
+                    self.shared.with_store(move |store| store.save_outcomes(&outcomes)).await?;
+                    self.report(Update::Settled { id, outcome: Err(refusal) }).await;
+                }
+                Err(_) => tokio::time::sleep(EDIT_RETRY_INTERVAL).await,
             }
         }
     }

@@ -7,8 +7,8 @@ use std::sync::atomic::Ordering;
 use skein_model::Code;
 
 use super::{Client, Store, StoreError, Worker};
-use crate::SignOut;
 use crate::store::tables::SessionEnd;
+use crate::{SessionOver, SignOut};
 
 impl Client {
     /// Ends the session on the server, stops the client and empties the store, including the send queue. It also
@@ -37,11 +37,13 @@ impl Worker {
         if self.shared.has_signed_out.load(Ordering::SeqCst) {
             return self.shared.with_store(Store::clear).await.err().unwrap_or(StoreError::SignedOut);
         }
+        let SessionOver { history, is_account_deleted } = self.shared.session_over.get().cloned().unwrap_or_default();
         let end = match &error {
+            _ if is_account_deleted => SessionEnd::AccountDeleted,
             StoreError::Client(error) if error.code() == Some(Code::SessionOver) => SessionEnd::SignedOut,
             StoreError::Client(error) if error.code() == Some(Code::NoSuchUser) => SessionEnd::AccountDeleted,
             _ => return error,
         };
-        self.shared.with_store(move |store| store.clear_received(end)).await.err().unwrap_or(error)
+        self.shared.with_store(move |store| store.clear_received(end, &history)).await.err().unwrap_or(error)
     }
 }

@@ -64,7 +64,8 @@ impl Updates {
     ///
     /// An error means that the client has stopped; the store can still be read. After [`StoreError::SignedOut`], and
     /// after a refusal with the code `session_over` or `no_such_user`, the user must sign in again. The store then has
-    /// at most its send queue, which only [`Client::sign_out`](super::Client::sign_out) and another user delete.
+    /// at most its send queue, which only [`Client::sign_out`](super::Client::sign_out) and another user delete, unless
+    /// [the account is deleted](crate::store::Store::is_account_deleted).
     pub async fn next(&mut self) -> Result<Update, StoreError> {
         tokio::select! {
             biased;

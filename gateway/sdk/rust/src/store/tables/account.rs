@@ -1,6 +1,7 @@
 //! Stores which user the local store belongs to, the offset of the server's clock, and the session cursor (the sync
 //! position).
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rusqlite::Connection as Database;
@@ -56,12 +57,19 @@ impl Store {
             self.clear()?;
         }
         let sql = "UPDATE account SET user = iif(user = 0, ?1, user), name = iif(name = '', ?2, name), session_end = 0";
+        self.open.is_account_deleted.store(false, Ordering::Relaxed);
         repeat_after_repair(|| self.write(|tables| tables.execute(sql, (user.id.0, &user.name))))
     }
 
     /// The user whose data this is, or `None` while their id is not known.
     pub fn user(&self) -> Result<Option<User>, StoreError> {
         self.read(|tables| tables.owner())
+    }
+
+    /// Whether this store's client has stopped because the account was deleted. Nobody can send its queue, so show that
+    /// to the user now. It is deleted when the store's last clone is dropped, or else when the file is opened again.
+    pub fn is_account_deleted(&self) -> bool {
+        self.open.is_account_deleted.load(Ordering::Relaxed)
     }
 
     /// The server's clock as of the last connection, for creating message ids while offline.
@@ -134,6 +142,12 @@ impl Tables<'_> {
             self.execute("DELETE FROM cursor", [])?;
         }
         Ok(is_new)
+    }
+
+    /// Whether the server's history id is known, and is another than the stored one.
+    pub(super) fn is_restored(&self, history: &[u8]) -> Result<bool, StoreError> {
+        let sql = "SELECT history != ?1 AND history != x'' AND ?1 != x'' FROM account";
+        Ok(self.database.query_row(sql, (history,), |row| row.get(0))?)
     }
 
     /// Returns the store's owner, unless it has none or that is `user`.

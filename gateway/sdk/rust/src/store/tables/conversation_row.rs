@@ -117,12 +117,17 @@ impl ConversationRow {
             self.state.delivered = record.seq_id;
         }
         self.highest = record.seq_id;
-        if record.change.is_some() || record.recalled.is_some() {
-            self.last_change = self.last_change.max(record.seq_id);
-        }
+        self.note_change(record);
         self.advance_state(record, user);
         if let Some(GroupEdited::Lifetime(lifetime_ms)) = record.group {
             self.lifetime_from = if lifetime_ms == self.state.lifetime_ms { record.seq_id } else { self.state.head };
+        }
+    }
+
+    /// Notes a record that changes an earlier message, and so outdates the pages that were read before it.
+    pub fn note_change(&mut self, record: &Record) {
+        if record.change.is_some() || record.recalled.is_some() {
+            self.last_change = self.last_change.max(record.seq_id);
         }
     }
 

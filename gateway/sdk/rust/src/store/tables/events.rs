@@ -7,6 +7,7 @@ use skein_ids::{ConversationId, RecordKind, SeqId};
 use skein_model::{Changes, Extras, ReactionCount};
 
 use super::account::read_repair_id;
+use super::conversation_row::ConversationRow;
 use super::conversations::decode_row;
 use super::{Store, StoreError, Tables};
 use crate::{Event, MessageChange, Record};
@@ -56,9 +57,7 @@ impl Tables<'_> {
 
     fn apply_record(&self, record: &Record) -> Result<(), StoreError> {
         let mut row = self.find_or_new_conversation(record.conversation)?;
-        if record.sender == self.user {
-            self.dequeue_confirmed_message(record)?;
-        }
+        self.dequeue_confirmed_message(record)?;
         if record.seq_id <= row.highest {
             return Ok(());
         }
@@ -75,16 +74,21 @@ impl Tables<'_> {
             self.mark_nicknames_stale(record.conversation)?;
         }
         self.note_writer(record)?;
-        if let Some(recalled) = record.recalled {
-            self.apply_recall(record.conversation, recalled.seq_id)?;
-        } else if let Some(change) = &record.change {
-            self.apply_change(record, change)?;
-        } else {
-            self.add_message(&row, Record { expires_at: row.expiry_of(record, self.user), ..record.clone() })?;
-        }
+        self.apply_content(&row, record)?;
         self.change_members(record)?;
         self.change_nicknames(record)?;
         self.save_conversation(&row)
+    }
+
+    /// Stores a record as a message, or applies it to the message that it changes.
+    pub(super) fn apply_content(&self, row: &ConversationRow, record: &Record) -> Result<(), StoreError> {
+        if let Some(recalled) = record.recalled {
+            self.apply_recall(record.conversation, recalled.seq_id)
+        } else if let Some(change) = &record.change {
+            self.apply_change(record, change)
+        } else {
+            self.add_message(row, Record { expires_at: row.expiry_of(record, self.user), ..record.clone() }).map(drop)
+        }
     }
 
     fn apply_recall(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
@@ -128,10 +132,10 @@ impl Tables<'_> {
             return Ok(());
         }
         let forks: BTreeMap<ConversationId, SeqId> = keep.iter().copied().collect();
+        self.keep_own_messages(&forks, history)?;
         for mut row in self.query_all("SELECT * FROM conversations", [], decode_row)? {
             let (id, fork) = (row.state.conversation.to_bytes(), forks.get(&row.state.conversation).copied());
             let last_kept = fork.unwrap_or_default();
-            self.keep_own_messages_after(row.state.conversation, last_kept, history)?;
             self.execute("DELETE FROM messages WHERE conversation = ?1 AND seq_id > ?2", (id, last_kept.0))?;
             if fork.is_some() {
                 row.roll_back(last_kept, self.user);

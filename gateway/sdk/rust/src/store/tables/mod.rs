@@ -13,7 +13,7 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
@@ -35,6 +35,7 @@ mod conversations;
 mod events;
 mod file;
 mod files;
+mod gaps;
 mod members;
 mod messages;
 mod nicknames;
@@ -83,6 +84,8 @@ struct OpenStore {
     watchers: Mutex<Vec<Weak<ChangeWatcher>>>,
     /// SQLite's `data_version` at the last transaction. It changes when another process commits.
     data_version: AtomicI64,
+    /// Whether the send queue is a deleted account's, and must not outlast this handle.
+    is_account_deleted: AtomicBool,
 }
 
 /// The latest snapshot of each open stream.
@@ -135,6 +138,7 @@ impl Store {
             streams: Mutex::default(),
             watchers: Mutex::default(),
             data_version: AtomicI64::new(0),
+            is_account_deleted: AtomicBool::new(false),
         };
         let store = Store { open: Arc::new(open), fence: None };
         repeat_after_repair(|| {

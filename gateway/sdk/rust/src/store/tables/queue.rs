@@ -7,6 +7,7 @@
 //! - A message is ready to be sent only once it and all earlier messages of its conversation have their files uploaded,
 //!   or were refused.
 //! - A message is marked before the first attempt to send it. Until then it can be edited without making a duplicate.
+//! - A row with `edit_of` is a lost edit. It is made as an edit, and never sent as a message.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +33,7 @@ const NO_MESSAGE: QueueId = QueueId(0);
 pub(super) const LOST: u32 = 0;
 /// The query for [`decode_queued`].
 const SELECT_QUEUED: &str =
-    "SELECT wire, refusal, id, queued_at, id IN (SELECT queue_id FROM files), may_be_sent FROM queue";
+    "SELECT wire, refusal, id, queued_at, id IN (SELECT queue_id FROM files), may_be_sent, edit_of FROM queue";
 
 /// Messages in the form in which they are sent, in order.
 type ReadyMessages = Vec<(QueueId, Outgoing)>;
@@ -70,6 +71,8 @@ pub struct QueuedMessage {
     pub files: Vec<QueuedFile>,
     /// Whether the message can still be edited or cancelled, because the server certainly does not have it.
     pub is_editable: bool,
+    /// Set if this is an edit that a restore has lost. Retrying it changes the message with this seq_id.
+    pub edit_of: Option<SeqId>,
 }
 
 /// The result of editing or cancelling a queued message.
@@ -85,7 +88,7 @@ pub enum QueueChange {
 }
 
 impl QueuedMessage {
-    /// Whether the server had stored this message, and has lost it in a restore.
+    /// Whether the server had stored this message or edit, and has lost it in a restore.
     pub fn is_lost(&self) -> bool {
         self.refusal.as_ref().is_some_and(|refusal| refusal.number == LOST)
     }
@@ -103,7 +106,7 @@ impl Store {
             if let Some(id) = tables.find_queue_id(message)? {
                 return Ok(id);
             }
-            let id = tables.append_to_queue(&with_description(message.clone(), &files))?;
+            let id = tables.append_to_queue(&with_description(message.clone(), &files), None)?;
             tables.attach_files(id, files)?;
             Ok(id)
         })
@@ -131,10 +134,10 @@ impl Store {
             let Some(queued) = tables.find_queued(id)?.filter(|queued| queued.is_editable) else {
                 return Ok(QueueChange::TooLate);
             };
-            let message = with_text(queued.message, text);
-            match queued.refusal {
-                Some(_) => tables.requeue(id, message).map(drop)?,
-                None => tables.replace_queued(id, &message)?,
+            let edited = QueuedMessage { message: with_text(queued.message, text), ..queued };
+            match edited.refusal {
+                Some(_) => tables.requeue(edited).map(drop)?,
+                None => tables.replace_queued(id, &edited.message)?,
             }
             tables.count_removal()?;
             Ok(QueueChange::Done)
@@ -145,7 +148,7 @@ impl Store {
     pub(in crate::store) fn requeue_refused(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
         self.write(|tables| {
             let refused = tables.find_queued(id)?.filter(|queued| queued.refusal.is_some());
-            refused.map(|refused| tables.requeue(id, refused.message)).transpose()
+            refused.map(|refused| tables.requeue(refused)).transpose()
         })
     }
 
@@ -161,7 +164,7 @@ impl Store {
                        WHERE refusal IS NULL AND id IN (SELECT queue_id FROM files WHERE media IS NULL) \
                        GROUP BY conversation \
                    ) USING (conversation) \
-                   WHERE seq_id IS NULL AND refusal IS NULL AND ifnull(id < first_upload, 1)";
+                   WHERE seq_id IS NULL AND refusal IS NULL AND edit_of IS NULL AND ifnull(id < first_upload, 1)";
         self.write(|tables| {
             let ready = BTreeSet::from_iter(tables.query_all(sql, [], |row| Ok(QueueId(row.get(0)?)))?);
             submitted.retain(|id| ready.contains(id));
@@ -176,6 +179,25 @@ impl Store {
         })
     }
 
+    /// Returns the first edit that is waiting, with the seq_id of its message.
+    pub(in crate::store) fn prepare_edit(&self) -> Result<Option<(QueueId, SeqId, Outgoing)>, StoreError> {
+        let sql =
+            format!("{SELECT_QUEUED} WHERE edit_of IS NOT NULL AND seq_id IS NULL AND refusal IS NULL ORDER BY id");
+        self.write(|tables| {
+            let Some((queued, _)) = tables.query_first(&sql, [], decode_queued)? else { return Ok(None) };
+            tables.mark_as_sent(&queued)?;
+            Ok(queued.edit_of.map(|seq| (queued.id, seq, queued.message)))
+        })
+    }
+
+    /// Notes that a queued edit has become the record `seq`. It leaves the queue when that arrives.
+    pub(in crate::store) fn finish_edit(&self, id: QueueId, seq: SeqId) -> Result<(), StoreError> {
+        self.write(|tables| {
+            tables.execute("UPDATE queue SET seq_id = ?2 WHERE id = ?1", (id.0, seq.0))?;
+            tables.dequeue_acked_behind_latest_seq()
+        })
+    }
+
     /// Stores the final outcomes of queued messages.
     pub(in crate::store) fn save_outcomes(&self, outcomes: &[(QueueId, SendOutcome)]) -> Result<(), StoreError> {
         self.write(|tables| {
@@ -186,9 +208,11 @@ impl Store {
 }
 
 impl Tables<'_> {
-    /// Removes a message from the send queue once the server has stored it. `record` is the stored message, which this
-    /// user sent.
+    /// Removes a message from the send queue once the server has stored it as `record`.
     pub(super) fn dequeue_confirmed_message(&self, record: &Record) -> Result<(), StoreError> {
+        if record.sender != self.user {
+            return Ok(());
+        }
         self.changed().timelines.insert(record.conversation);
         let sql = "DELETE FROM queue WHERE conversation = ?1 AND client_msg_id = ?2";
         self.execute(sql, (record.conversation.to_bytes(), record.client_msg_id.0.to_be_bytes()))
@@ -242,14 +266,15 @@ impl Tables<'_> {
         self.query_first(sql, key, |row| Ok(QueueId(row.get(0)?)))
     }
 
-    pub(super) fn append_to_queue(&self, message: &Outgoing) -> Result<QueueId, StoreError> {
+    pub(super) fn append_to_queue(&self, message: &Outgoing, edit_of: Option<SeqId>) -> Result<QueueId, StoreError> {
         if self.queue_length()? >= QUEUED_MESSAGES_MAX {
             return Err(StoreError::QueueFull { limit: QUEUED_MESSAGES_MAX });
         }
         let (conversation, client_msg_id) = (message.conversation.to_bytes(), message.client_msg_id.0.to_be_bytes());
         self.execute(
-            "INSERT INTO queue (conversation, client_msg_id, queued_at, wire, may_be_sent) VALUES (?1, ?2, ?3, ?4, 0)",
-            (conversation, client_msg_id, self.now.0, message.to_wire().encode_to_vec()),
+            "INSERT INTO queue (conversation, client_msg_id, queued_at, wire, edit_of, may_be_sent) \
+             VALUES (?1, ?2, ?3, ?4, ?5, 0)",
+            (conversation, client_msg_id, self.now.0, message.to_wire().encode_to_vec(), edit_of.map(|seq| seq.0)),
         )?;
         self.changed().timelines.insert(message.conversation);
         Ok(QueueId(self.database.last_insert_rowid()))
@@ -274,10 +299,10 @@ impl Tables<'_> {
     }
 
     /// Replaces a refused message with a new one at the end of the queue, which gets its files.
-    fn requeue(&self, id: QueueId, message: Outgoing) -> Result<QueueId, StoreError> {
+    fn requeue(&self, QueuedMessage { id, message, edit_of, .. }: QueuedMessage) -> Result<QueueId, StoreError> {
         self.move_files(id, NO_MESSAGE)?;
         self.execute("DELETE FROM queue WHERE id = ?1", (id.0,))?;
-        let id = self.append_to_queue(&Outgoing { client_msg_id: self.new_message_id()?, ..message })?;
+        let id = self.append_to_queue(&Outgoing { client_msg_id: self.new_message_id()?, ..message }, edit_of)?;
         self.move_files(NO_MESSAGE, id)?;
         Ok(id)
     }
@@ -337,6 +362,7 @@ fn decode_queued(row: &Row<'_>) -> rusqlite::Result<(QueuedMessage, bool)> {
         queued_at: TimeMs(row.get(3)?),
         files: Vec::new(),
         is_editable: is_refused || !row.get::<_, bool>(5)?,
+        edit_of: row.get::<_, Option<u64>>(6)?.map(SeqId),
     };
     Ok((queued, row.get(4)?))
 }

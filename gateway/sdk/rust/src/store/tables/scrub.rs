@@ -7,22 +7,24 @@
 //! Invariant: the transaction that removes data also counts the removal, so a scrub that was prevented or interrupted
 //! is still owed, by every process that has the file.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rusqlite::TransactionBehavior;
 
 use super::unsent::UnsentMessages;
-use super::{BUSY_TIMEOUT, Store, StoreError, Tables, repeat_after_repair, schema};
+use super::{BUSY_TIMEOUT, OpenStore, Store, StoreError, Tables, repeat_after_repair, schema};
 
 /// How long [`Store::clear`] waits for other processes' transactions before it leaves the scrub to a later call.
 const CLEAR_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// Why a store has nothing left but unsent messages. The numbers are stored.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(in crate::store) enum SessionEnd {
     /// The server has ended the session. The messages wait for the user's next sign-in.
     SignedOut = 1,
-    /// Nobody can send the messages any more. They can be read until the store is opened again.
+    /// Nobody can send the messages any more. They can be read until the store is closed or opened again.
     AccountDeleted = 2,
 }
 
@@ -34,9 +36,11 @@ impl Store {
         self.clear_with(|tables| tables.clear())
     }
 
-    /// Like [`Store::clear`], but keeps what the user has written and not sent.
-    pub(in crate::store) fn clear_received(&self, end: SessionEnd) -> Result<(), StoreError> {
-        self.clear_with(|tables| tables.clear_received(end))
+    /// Like [`Store::clear`], but keeps the user's writing that the server may not have. `history` is the server's
+    /// present history id, or empty.
+    pub(in crate::store) fn clear_received(&self, end: SessionEnd, history: &[u8]) -> Result<(), StoreError> {
+        self.open.is_account_deleted.store(end == SessionEnd::AccountDeleted, Ordering::Relaxed);
+        self.clear_with(|tables| tables.clear_received(end, history))
     }
 
     pub(super) fn clear_if_account_deleted(&self) -> Result<(), StoreError> {
@@ -75,6 +79,15 @@ impl Store {
     }
 }
 
+impl Drop for OpenStore {
+    fn drop(&mut self) {
+        if let Some(path) = self.path.as_ref().filter(|path| *self.is_account_deleted.get_mut() && path.exists()) {
+            // Opening deletes the queue. If that fails now, the next attempt does it.
+            let _ = Store::open(path);
+        }
+    }
+}
+
 impl Tables<'_> {
     /// Notes that this transaction overwrites users' text. Triggers do the same for deleted messages and files.
     pub(super) fn count_removal(&self) -> Result<(), StoreError> {
@@ -102,9 +115,12 @@ impl Tables<'_> {
         Ok(true)
     }
 
-    fn clear_received(&self, end: SessionEnd) -> Result<bool, StoreError> {
+    fn clear_received(&self, end: SessionEnd, history: &[u8]) -> Result<bool, StoreError> {
         if self.generations_behind != 0 {
             return Ok(false);
+        }
+        if end == SessionEnd::SignedOut && self.is_restored(history)? {
+            self.keep_own_messages(&BTreeMap::new(), history)?;
         }
         let unsent = UnsentMessages::read(self.database)?;
         if unsent.is_empty() {

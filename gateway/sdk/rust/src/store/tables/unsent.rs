@@ -1,5 +1,5 @@
-//! What the user has written and the server does not have: the send queue, its files, and the messages that a restore
-//! may have lost. These rows are carried over, with their owner, when all other data is thrown away.
+//! The user's unsent messages: the send queue, its files, and the messages and edits that a restore may have lost.
+//! These rows are carried over, with their owner, when all other data is thrown away.
 //!
 //! Invariant: they are never kept without their owner, because the next user would then send them.
 

@@ -138,6 +138,7 @@ impl Chat<'_> {
             return Ok(());
         }
         self.side.fetch_for_records(&mut self.names, records).await?;
+        self.side.fetch_nicknames(&mut self.names, records, self.printer.format()).await;
         for record in records {
             let is_typed = self.typed.remove(&record.client_msg_id);
             if !is_typed || self.shows_own {

@@ -199,9 +199,13 @@ impl History {
         if self.needs_older {
             writer.write_divider("earlier messages are on the server");
         }
+        let first_after_gap = store.first_after_gap(self.conversation)?;
         for record in records {
             let is_same = |other: Option<&Record>| other.is_some_and(|other| other.seq_id == record.seq_id);
             writer.begin_record(record, is_same(first_unread));
+            if first_after_gap == Some(record.seq_id) {
+                writer.write_divider("the server cannot read some messages yet");
+            }
             writer.write_record(record, self.selected == Some(record.seq_id), is_same(last_own))?;
         }
         if window.includes_newest {

@@ -178,6 +178,9 @@ impl<'a> RowWriter<'a> {
         self.write_quote(queued.message.conversation, &queued.message.extras)?;
         self.write_text(&String::from_utf8_lossy(&queued.message.content), MUTED);
         match &queued.refusal {
+            Some(_) if queued.is_lost() && queued.edit_of.is_some() => {
+                self.write_text("✗ edit lost when the server was restored (/retry or /discard)", ERROR)
+            }
             Some(_) if queued.is_lost() => {
                 self.write_text("✗ not sent: lost when the server was restored (/retry, /unsend or /discard)", ERROR)
             }

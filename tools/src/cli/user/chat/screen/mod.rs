@@ -26,6 +26,7 @@ use super::terminal::{self, RawTerminal, TerminalFeatures};
 use crate::cli::user::identity::Identity;
 use crate::cli::user::stop::shutdown_signal;
 use crate::common::exit::Failure;
+use crate::common::output::escape_controls;
 use app::{App, Mode, Status};
 use input::Action;
 use request::{PostRequestAction, to_failure};
@@ -68,6 +69,7 @@ pub async fn run(identity: &Identity) -> Result<(), Failure> {
     // Ignore a timeout or an error. Either leaves the unsent messages in the queue, and the code below reports them.
     let _ = timeout(EXIT_TIMEOUT, wait_until_sent(&client, &mut updates)).await;
     match (count_unsent(&store)?, &identity.saved) {
+        _ if store.is_account_deleted() => print_unsendable(&store)?,
         (0, _) => {}
         (unsent, Some(_)) => eprintln!("skein: queued messages: {unsent}; the next `skein chat` sends them"),
         (unsent, None) => eprintln!("skein: unsent messages: {unsent}; without a profile they are not saved"),
@@ -270,6 +272,15 @@ fn screen_area() -> Rect {
 async fn wait_until_sent(client: &Client, updates: &mut Updates) -> Result<(), StoreError> {
     while client.connection().is_ok() && count_unsent(client.store())? > 0 {
         updates.next().await?;
+    }
+    Ok(())
+}
+
+/// Prints the queue of a deleted account, which does not outlast the chat.
+fn print_unsendable(store: &Store) -> Result<(), StoreError> {
+    for queued in store.queued(None)? {
+        let text = escape_controls(&String::from_utf8_lossy(&queued.message.content));
+        eprintln!("skein: not sent, because the account was deleted: {text}");
     }
     Ok(())
 }

@@ -1,0 +1,37 @@
+//! The messages that follow history which the server cannot read.
+//!
+//! They are ordinary rows of `messages`, above their conversation's highest seq_id. That alone marks the gap, so it is
+//! still known offline and after a restart, and it closes when the session has delivered the records before them.
+
+use skein_ids::{ConversationId, SeqId};
+
+use super::{Store, StoreError};
+use crate::Record;
+
+impl Store {
+    /// The first stored message after history that the server cannot read, as when its copy is damaged. Show the user
+    /// that messages are missing before it. They arrive once the server is repaired.
+    pub fn first_after_gap(&self, conversation: ConversationId) -> Result<Option<SeqId>, StoreError> {
+        self.read(|tables| {
+            let Some(row) = tables.find_conversation(conversation)? else { return Ok(None) };
+            Ok(tables.messages_after(conversation, row.highest, 1)?.pop().map(|message| message.seq_id))
+        })
+    }
+
+    /// Stores records, in order, that the session has yet to deliver. It applies them again when it does.
+    pub(in crate::store) fn apply_past_gap(&self, records: &[Record]) -> Result<(), StoreError> {
+        self.write(|tables| {
+            for record in records {
+                let mut row = tables.find_or_new_conversation(record.conversation)?;
+                if record.seq_id > row.highest {
+                    tables.dequeue_confirmed_message(record)?;
+                    row.note_change(record);
+                    row.advance_state(record, tables.user);
+                    tables.apply_content(&row, record)?;
+                    tables.save_conversation(&row)?;
+                }
+            }
+            Ok(())
+        })
+    }
+}
