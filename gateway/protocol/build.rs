@@ -11,8 +11,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Boxed to keep `Conversation` small: the catch-up after `hello` can list thousands of conversations, none of
         // which sets `last`.
         .boxed(".skein.v1.Conversation.last")
-        // Boxed because every record that is delivered has room for a `Membership`.
+        // Boxed because every record that is delivered has room for these.
         .boxed(".skein.v1.Membership.bans")
+        .boxed(".skein.v1.Record.thread")
         // These types are defined in `skein-model`, because the log stores them in their wire encoding and the services
         // read them.
         .extern_path(".skein.v1.Extras", "::skein_model::Extras")

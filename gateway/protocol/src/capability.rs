@@ -5,3 +5,5 @@ pub const WITHOUT_RECEIPTS: &str = "without_receipts";
 /// The client does not expect a `caught_up` push for every slot (shard). The server leaves out the slots on which the
 /// user has no conversation, so the client's cursor does not grow with the cluster.
 pub const SPARSE_CURSOR: &str = "sparse_cursor";
+/// The server supports threads. A server that does not list this ignores `Extras.thread` and `History.thread`.
+pub const THREADS: &str = "threads";

@@ -42,6 +42,7 @@ pub mod reader;
 pub mod schema;
 pub mod scope;
 pub mod service_scope;
+pub mod thread;
 
 /// The messages, generated from `proto/client.proto`.
 #[allow(missing_docs, clippy::all)]

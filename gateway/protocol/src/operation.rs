@@ -110,16 +110,16 @@ operations! {
         Send = 20, "message.send", Send => SendReply, User, Once,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany IdempotencyConflict
                 ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
-                Declined Unchecked PredecessorFailed RateLimited,
+                Declined Unchecked PredecessorFailed RateLimited BadRange,
             limits batch_messages[Send.messages] text_bytes[Outgoing.content] extras_bytes
                 preview_bytes[Extras.preview Quote.preview] message_mentions[Extras.mentions]
                 message_media[Extras.media] message_extra_bytes[Extras.extra] media_messages conversation_messages
-                epoch_conversations shard_effects;
-        /// Reads a page of a conversation's records.
+                epoch_conversations shard_effects thread_replies thread_notified_replies;
+        /// Reads a page of a conversation's records, or of the replies in one thread.
         History = 21, "message.history", History => HistoryReply, User, Reads,
             service_scope Moderation,
             refuses NoSuchConversation BadRange,
-            limits history_records history_span,
+            limits history_records history_span thread_counted_replies,
             handler conversation::history;
         /// Recalls a message, removing its content for everyone. An administrator can recall any message, in its
         /// sender's name.
@@ -172,9 +172,9 @@ operations! {
         OpenStream = 370, "message.stream_open", OpenStream => OpenedStream, User, Repeats,
             refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany IdempotencyConflict
                 ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
-                Declined Unchecked RateLimited,
+                Declined Unchecked RateLimited BadRange,
             limits shard_streams writer_streams extras_bytes preview_bytes message_mentions message_media
-                message_extra_bytes media_messages conversation_messages shard_effects,
+                message_extra_bytes media_messages conversation_messages shard_effects thread_replies,
             handler message::stream::open;
         /// Adds a piece to an open stream, and pushes it to the message's readers without storing it.
         AppendToStream = 371, "message.stream_append", StreamPiece => StreamLength, User, Repeats,

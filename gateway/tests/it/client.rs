@@ -148,6 +148,7 @@ fn record(seq: u64) -> proto::Record {
         reacted: None,
         changes: None,
         expires_at_ms: 0,
+        thread: None,
     }
 }
 
@@ -308,7 +309,7 @@ async fn missing_records_are_fetched_before_later_ones_and_a_reconnect_sends_the
     peer.deliver(&[4, 1], 9).await;
     let (id, query) = peer.expect::<proto::History>(Operation::History).await;
     assert_eq!((query.from_seq, query.to_seq, query.newest_first), (2, 3, false));
-    let page = proto::HistoryReply { records: vec![record(2), record(3)], head_seq: 4, next_from_seq: 0 };
+    let page = proto::HistoryReply { records: vec![record(2), record(3)], head_seq: 4, ..Default::default() };
     peer.answer(Operation::History, id, &page).await;
     assert_eq!(received_seq_ids(&events_until(&mut session, is_cursor_update_to(9)).await), [2, 3, 4]);
 
@@ -346,7 +347,7 @@ async fn a_failed_gap_read_is_retried_and_skips_nothing() {
         peer.refuse(Operation::History, id, code).await;
         let (id, query) = peer.expect::<proto::History>(Operation::History).await;
         assert_eq!((query.from_seq, query.to_seq), (2, 2));
-        let page = proto::HistoryReply { records: vec![record(2)], head_seq: 3, next_from_seq: 0 };
+        let page = proto::HistoryReply { records: vec![record(2)], head_seq: 3, ..Default::default() };
         peer.answer(Operation::History, id, &page).await;
         assert_eq!(
             received_seq_ids(&events_until(&mut session, is_cursor_update_to(9)).await),

@@ -52,7 +52,7 @@ fn a_response_has_every_field_and_no_number_that_a_double_cannot_represent() {
     let other = proto::Record { content: Bytes::from_static(b"\xff"), sent_at_ms: u64::MAX, ..Default::default() };
     let page = to_json(
         Operation::History,
-        proto::HistoryReply { records: vec![record, other], head_seq: 1 << 53, next_from_seq: 0 },
+        proto::HistoryReply { records: vec![record, other], head_seq: 1 << 53, ..Default::default() },
     );
     assert_eq!((&page["head_seq"], &page["next_from_seq"]), (&json!(1u64 << 53), &json!(0)));
     let [record, other] = &page["records"].as_array().unwrap()[..] else { panic!("{page}") };

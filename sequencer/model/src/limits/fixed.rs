@@ -37,6 +37,9 @@ fixed_limits! {
     forwarded_messages: 100, "messages", "too_many";
     message_edits: 100, "edits", "limit_reached";
     message_reactions: 32, "reactions", "limit_reached";
+    thread_replies: 1_000_000, "replies", "limit_reached";
+    thread_counted_replies: 10_000, "replies", "the thread's count may leave out older replies";
+    thread_notified_replies: 1000, "replies", "those who wrote only older replies are not notified";
     hidden_messages: 1000, "messages", "limit_reached";
     draft_bytes: 4096, "bytes", "too_long";
     recalled_messages: 4096, "messages", "limit_reached";

@@ -10,8 +10,8 @@
 //!  +-------------+----------------------+---------
 //! ```
 //!
-//! Invariants: a message without extras is stored as its content alone. Neither the log nor the state machine parses
-//! extras.
+//! Invariants: a message without extras is stored as its content alone. The log does not parse extras, and the state
+//! machine reads only the thread ([`ThreadedExtras`](crate::ThreadedExtras)).
 
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
@@ -20,7 +20,8 @@ use skein_ids::{MediaId, RecordKind, UserId};
 
 use crate::FIXED_LIMITS;
 
-/// A message's metadata besides its content. It matches `Extras` in the client protocol.
+/// A message's metadata besides its content. It matches `Extras` in the client protocol, except for the thread,
+/// which [`ThreadedExtras`](crate::ThreadedExtras) adds.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Extras {
     /// Plain text shown in place of the content in lists and notifications.

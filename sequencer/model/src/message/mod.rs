@@ -4,6 +4,8 @@
 mod changes;
 pub mod extras;
 mod forwarded;
+mod thread;
 
 pub use changes::{Changes, ReactionCount};
 pub use forwarded::{Forwarded, ForwardedMessage};
+pub use thread::ThreadedExtras;

@@ -249,6 +249,7 @@ mod tests {
             reacted: None,
             changes: None,
             expires_at_ms: 0,
+            thread: None,
         };
         let deliver = proto::Deliver {
             records: vec![record.clone(), record],

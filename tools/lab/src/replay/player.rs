@@ -429,5 +429,5 @@ fn create_group_request(shared: &SharedState<'_>, conversation: u32) -> proto::C
 
 fn history_request(group: &Group, from_seq: u64) -> proto::History {
     let conversation = Bytes::copy_from_slice(&group.id);
-    proto::History { conversation, from_seq, to_seq: 0, limit: RECORDS_PER_HISTORY_PAGE, newest_first: false }
+    proto::History { conversation, from_seq, limit: RECORDS_PER_HISTORY_PAGE, ..proto::History::default() }
 }

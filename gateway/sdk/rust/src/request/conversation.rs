@@ -86,6 +86,7 @@ impl Connection {
             to_seq: query.to.0,
             limit: query.limit,
             newest_first: query.newest_first,
+            thread: 0,
         };
         self.call::<proto::HistoryReply>(Operation::History, &body).await?.try_into()
     }
