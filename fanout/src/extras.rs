@@ -2,7 +2,7 @@
 //!
 //! Their types and layout are defined in [`skein_model::extras`].
 
-use logstore::id::MediaId;
+use logstore::id::{MediaId, SeqId, UserId};
 use prost::Message;
 use sequencer::Record;
 use skein_model::FIXED_LIMITS;
@@ -10,7 +10,7 @@ pub(crate) use skein_model::extras::EXTRA_BYTES_MAX;
 pub use skein_model::extras::{Extras, MEDIA_MAX, MENTIONS_MAX, PREVIEW_BYTES_MAX, Quote, join, media_of, split};
 
 use crate::exact_number::SAFE_INTEGER_MAX;
-use crate::{Code, RequestError};
+use crate::{Code, RequestError, ThreadedExtras};
 
 /// Maximum size of a message's encoded extras (mentions, quote, preview and media). It leaves room for two previews,
 /// the maximum number of mentions, the application's data, and fields that this version does not know.
@@ -19,6 +19,13 @@ const EXTRAS_BYTES_MAX: usize = FIXED_LIMITS.extras_bytes;
 /// Whether a record refers to this media.
 pub(crate) fn references_media(record: &Record, media: MediaId) -> bool {
     media_of(record.head.kind, &record.body).contains(&media)
+}
+
+/// The quote that a reply in a thread gets if it has none, so that clients without threads show what it answers. It has
+/// no text, because the reply may be visible to other users, and for longer, than the root.
+#[doc(hidden)]
+pub fn quote_of_root(root: SeqId, sender: UserId) -> Quote {
+    Quote { seq_id: root.0, sender: sender.0, preview: String::new() }
 }
 
 /// Validates a message's encoded extras (mentions, quote, preview and media). Called when the message's kind has the
@@ -30,7 +37,8 @@ pub(crate) fn validate_extras(extras: &[u8]) -> Option<RequestError> {
     if extras.is_empty() || extras.len() > EXTRAS_BYTES_MAX {
         return too_long("extras", EXTRAS_BYTES_MAX);
     }
-    let Ok(Extras { preview, mentions, reply_to, media, extra, stream, .. }) = Extras::decode(extras) else {
+    let decoded = ThreadedExtras::decode(extras).map(|all| all.extras);
+    let Ok(Extras { preview, mentions, reply_to, media, extra, stream, .. }) = decoded else {
         return Some(RequestError::new(Code::BadBody, "the message's extras cannot be decoded"));
     };
     match reply_to {

@@ -60,4 +60,6 @@ pub use scheduling::idle_pool::{hash_passwords_at_normal_priority, run_when_idle
 pub use scheduling::yielding::yield_now;
 #[doc(hidden)]
 pub use search::{delete_search_indexes, text::MatchedRanges};
+#[doc(hidden)]
+pub use skein_model::ThreadedExtras;
 pub use skein_model::{Changes, Code, Fault, Forwarded, ForwardedMessage, Limit, Limits, ReactionCount, RequestError};

@@ -1,10 +1,10 @@
 //! Reads a conversation on behalf of one member. Used by both the request services and live delivery (`tail`).
 //!
 //! `visibility`, `expiry` and `lasting_changes` determine which records the member may see, and `pages` reads those
-//! records. `changes` and `quotes` then apply later edits, reactions and removals to them. `summary`, `newest` and
-//! `unread` build the member's row in the conversation list, and `activity` decides who sees the member's receipts.
-//! `blocks` and `unwritten` hold the rules for blocked users and for 1:1 conversations without a message. `directory`
-//! lists the conversations stored in segment files.
+//! records. `changes` and `quotes` then apply later edits, reactions and removals to them, and `threads`
+//! lists and counts replies. `summary`, `newest` and `unread` build the member's row in the conversation list, and
+//! `activity` decides who sees the member's receipts. `blocks` and `unwritten` hold the rules for blocked users and for
+//! 1:1 conversations without a message. `directory` lists the conversations stored in segment files.
 //!
 //! Invariant: nothing here changes replicated state.
 
@@ -20,6 +20,7 @@ pub(crate) mod pages;
 pub(crate) mod quotes;
 pub(crate) mod streams;
 pub(crate) mod summary;
+pub(crate) mod threads;
 pub(crate) mod unread;
 pub(crate) mod unwritten;
 pub(crate) mod visibility;

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 
+use futures::future::try_join_all;
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::StateView;
 use sequencer::{BucketOwner, Record, Result, Shard};
@@ -191,6 +192,27 @@ impl ReadBudget {
 /// Reads one record.
 pub(crate) async fn record_at(source: &impl RecordSource, id: ConversationId, seq: SeqId) -> Result<Option<Record>> {
     Ok(source.records(id, seq, seq, 1, usize::MAX).await?.pop())
+}
+
+/// The number of scattered records that are read at once.
+const CONCURRENT_READS: usize = 16;
+
+/// Reads the records `seqs` that exist, in that order, and none of those between them.
+pub(crate) async fn read_each(
+    source: &impl RecordSource,
+    conversation: ConversationId,
+    seqs: &[SeqId],
+    budget: &mut ReadBudget,
+) -> Result<Vec<Record>> {
+    let mut page = Vec::new();
+    for some in seqs.chunks(CONCURRENT_READS) {
+        if budget.is_spent() {
+            break;
+        }
+        let read = try_join_all(some.iter().map(|seq| record_at(source, conversation, *seq))).await?;
+        budget.fill_page(read.into_iter().flatten(), &mut page);
+    }
+    Ok(page)
 }
 
 /// Reads the oldest visible records, in ascending order.

@@ -9,7 +9,7 @@ use prost::Message;
 use sequencer::state::{EditBody, MemberRow, StateView};
 use sequencer::{MessageName, Record};
 
-use crate::{Extras, extras};
+use crate::{Extras, ThreadedExtras, extras};
 
 /// The content of a streamed message that has no stored text. Clients that do not know streams show it.
 pub(crate) const PLACEHOLDER: &str = "…";
@@ -35,7 +35,8 @@ pub(super) fn ended_streams(state: &StateView<'_>, reader: UserId, records: &[Re
 
 /// Marks a placeholder as interrupted.
 pub(super) fn mark_interrupted(Record { head, body }: &mut Record) {
-    let marked = Extras { stream: Extras::STREAM_INTERRUPTED, ..Extras::of(head.kind, body) };
+    let mut marked = ThreadedExtras::of(head.kind, body);
+    marked.extras.stream = Extras::STREAM_INTERRUPTED;
     *body = extras::join(&marked.encode_to_vec(), extras::split(head.kind, body).1);
 }
 

@@ -59,6 +59,8 @@ mod text_check;
 pub use crate::outgoing::Outgoing;
 pub use crate::read::summary::ConversationSummary;
 #[doc(hidden)]
+pub use crate::read::threads::ThreadSummary;
+#[doc(hidden)]
 pub use account::external_id::unknown_external_id;
 /// The former name of [`confusable_skeletons`].
 #[doc(hidden)]
@@ -90,6 +92,8 @@ pub use member::{receipt::CheckedRequest, receipt_check::CursorKind};
 pub use message::changes::{ReactorsPage, VersionsPage};
 pub use message::forward::Forward;
 pub use message::send::{Done, Gathering};
+#[doc(hidden)]
+pub use message::thread::ThreadPage;
 pub use message::{HistoryPage, HistoryQuery, Messages, SendOutcome, check_count, check_message};
 #[doc(hidden)]
 pub use moderation::{ContentPlace, Moderation, ReportDetails, ReportPage, ReportQuery};

@@ -36,6 +36,7 @@ mod sim;
 mod sources;
 mod succession;
 mod text;
+mod threads;
 mod unread;
 mod world;
 

@@ -273,6 +273,31 @@ async fn every_message_kind_is_preserved_in_history_lists_and_notifications() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn those_who_wrote_in_a_thread_are_notified_of_its_replies_as_of_a_mention() {
+    let world = World::with_threads().await;
+    let [ann, ben, cam, dan, eve] = world.users(["ann", "ben", "cam", "dan", "eve"]).await;
+    let group = world.group(ann, &[ben, cam, dan, eve]).await;
+    let muted = NewMarks { muted_until: Some(TimeMs(u64::MAX)), ..NewMarks::default() };
+    world.services.conversations.mark(ben, group, muted).await.unwrap();
+    let root = world.say(ann, group, "root").await;
+    world.reply_in(ben, group, root).await;
+    let recalled = world.reply_in(cam, group, root).await;
+    let last = world.services.removals.recall(cam, group, recalled, id_now()).await.unwrap();
+    let limits = Limits { push_group_members: 3, ..Limits::default() };
+    let mut woken = world.start_mock_pushes(limits, NO_STARTUP_DELAY, Vec::new());
+    world.wait_for_notifications(group, last).await;
+    for user in [ann, ben, cam, dan, eve] {
+        world.register_phone(user).await;
+    }
+
+    let seq = world.reply_in(dan, group, root).await;
+    world.wait_for_notifications(group, seq).await;
+    let mut notified: Vec<_> = woken.take().iter().map(|notice| (notice.user, notice.seq, notice.is_mention)).collect();
+    notified.sort_by_key(|(user, ..)| *user != ann);
+    assert_eq!(notified, [(ann, seq, true), (ben, seq, true)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn in_muted_and_large_groups_only_mentioned_users_are_notified() {
     let world = World::new().await;
     let [ann, ben, cam, dan] = world.users(["ann", "ben", "cam", "dan"]).await;

@@ -4,13 +4,21 @@ mod response;
 
 use bytes::Bytes;
 use fanout::before_send::{Question, Submission};
-use fanout::{Extras, extras};
+use fanout::{Extras, ThreadedExtras, extras};
 use prost::Message;
+use skein_protocol::thread::Threaded;
 
 use super::{convert, json, proto};
 
 pub use response::verdicts;
 pub(crate) use response::{RESPONSE_BYTES_MAX, decisions};
+
+/// [`proto::BeforeSend`], with the messages' threads.
+#[derive(Message)]
+struct BeforeSend {
+    #[prost(message, repeated, tag = "1")]
+    messages: Vec<Threaded<proto::AskedMessage>>,
+}
 
 /// Encodes the request that asks the pre-send hook to check a batch of messages.
 pub fn question(questions: &[Question]) -> Bytes {
@@ -19,14 +27,14 @@ pub fn question(questions: &[Question]) -> Bytes {
 
 /// Like [`question`], for messages and other texts.
 pub(crate) fn request(submissions: &[Submission]) -> Bytes {
-    json::to_bytes("BeforeSend", &proto::BeforeSend { messages: submissions.iter().map(to_hook_message).collect() })
+    json::to_bytes("BeforeSend", &BeforeSend { messages: submissions.iter().map(to_hook_message).collect() })
 }
 
-fn to_hook_message(submission: &Submission) -> proto::AskedMessage {
+fn to_hook_message(submission: &Submission) -> Threaded<proto::AskedMessage> {
     let Question { sender, message, edits } = &submission.question;
     let id_if_any = |id: u128| if id == 0 { Bytes::new() } else { convert::id_bytes(id) };
     let (encoded, content) = extras::split(message.kind, &message.body);
-    proto::AskedMessage {
+    let asked = proto::AskedMessage {
         sender: sender.0,
         conversation: id_if_any(message.conversation.0),
         client_msg_id: id_if_any(message.client_msg_id.0),
@@ -36,7 +44,8 @@ fn to_hook_message(submission: &Submission) -> proto::AskedMessage {
         edits: edits.0,
         recipient: convert::recipient(message.conversation, *sender),
         field: submission.field.into(),
-    }
+    };
+    Threaded::new(asked, ThreadedExtras::root_of(message.kind, &message.body).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -66,6 +75,13 @@ mod tests {
         assert_eq!((&text["content"], text.get("extras")), (&"hé\"llo".into(), None));
         assert_eq!((&image["content_base64"], &image["extras"]["preview"]), (&"/w==".into(), &"a duck".into()));
         assert_eq!(image["conversation"], ConversationId::group(7).to_string());
+    }
+
+    #[test]
+    fn the_hook_learns_the_thread_of_a_reply() {
+        let extras = ThreadedExtras::new(Extras::default(), SeqId(7)).encode_to_vec();
+        let reply = sample_hook_request(RecordKind::TEXT.with_extras(), extras::join(&extras, b"yes"));
+        assert_eq!(as_json(reply)["extras"]["thread"], 7);
     }
 
     fn as_json(asked: Question) -> serde_json::Value {

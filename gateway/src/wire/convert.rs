@@ -119,6 +119,25 @@ pub fn compact_plan(plan: &CompactPlan) -> proto::CompactPlan {
     }
 }
 
+pub(crate) fn thread_summary(summary: &fanout::service::ThreadSummary) -> proto::ThreadSummary {
+    let (newest_seq, newest_sender, newest_at_ms) =
+        summary.newest.map_or((0, 0, 0), |newest| (newest.seq.0, newest.sender.0, newest.sent_at.0));
+    proto::ThreadSummary {
+        count: summary.count as u32,
+        newest_seq,
+        newest_sender,
+        newest_at_ms,
+        as_of_seq: summary.as_of.0,
+        expires_at_ms: summary.expires.map_or(0, |time| time.0),
+    }
+}
+
+/// Like [`record`], and keeps the thread of a reply or of its edit.
+pub(crate) fn threaded_record(stored: &Record) -> skein_protocol::thread::Threaded<proto::Record> {
+    let extras = fanout::ThreadedExtras::decode(changes::parts(&stored.head, &stored.body).0).unwrap_or_default();
+    skein_protocol::thread::Threaded::new(record(stored), extras.thread)
+}
+
 /// Encodes a single record. Deliveries and pages use the faster [`record::put_element`].
 pub fn record(record: &Record) -> proto::Record {
     let head = &record.head;
@@ -147,6 +166,7 @@ pub fn record(record: &Record) -> proto::Record {
         reacted: said.reacted,
         changes: said.changes,
         expires_at_ms: head.expires.0,
+        thread: None,
     }
 }
 

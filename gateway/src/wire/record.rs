@@ -5,7 +5,7 @@
 //!    0a 10 conversation[16]   10 seq   18 ordinal   20 kind   29 sender[8]   31 server_msg_id[8]
 //!    3a 10 client_msg_id[16]  40 sent_at   4a len content | 52 len membership | 58 01 (removed) | 62 len recalled
 //!    6a len extras   72 len edited | 7a len reacted | 82 01 len changes
-//!    a2 01 len group   f0 01 expires_at
+//!    a2 01 len group   f0 01 expires_at   fa 01 len thread
 //! ```
 //!
 //! The output matches prost's: fields are in order, and zero or empty ones are omitted.
@@ -13,6 +13,7 @@
 use std::borrow::Cow;
 
 use bytes::{BufMut, BytesMut};
+use fanout::service::ThreadSummary;
 use fanout::{Changes, Extras};
 use logstore::id::{Ordinal, TimeMs, UserId};
 use logstore::{BodyPlace, RecordHead, RecordKind};
@@ -48,6 +49,7 @@ const REACTED_TAG: u8 = 15 << 3 | 2;
 const CHANGES_TAG: u8 = (16 << 3 | 2) as u8;
 const GROUP_TAG: u8 = 20 << 3 | 2;
 const EXPIRES_AT_TAG: u64 = 30 << 3;
+const THREAD_TAG: u8 = 31 << 3 | 2;
 
 /// The former name of [`KindFields`].
 #[doc(hidden)]
@@ -68,6 +70,9 @@ pub struct KindFields {
     pub reacted: Option<proto::Reacted>,
     /// The edits and reactions that were applied to this message after it was sent.
     pub changes: Option<proto::Changes>,
+    /// The replies to this message.
+    #[doc(hidden)]
+    pub thread: Option<Box<proto::ThreadSummary>>,
 }
 
 impl KindFields {
@@ -101,10 +106,10 @@ impl KindFields {
             + self.recalled.as_ref().map_or(0, |recalled| length_delimited_field_len(recalled.encoded_len()))
             + self.edited.as_ref().map_or(0, |edited| length_delimited_field_len(edited.encoded_len()))
             + self.reacted.as_ref().map_or(0, |reacted| length_delimited_field_len(reacted.encoded_len()))
-            // The protobuf tags of the `changes` and `group` fields take two bytes instead of one, hence the extra
-            // byte.
+            // The protobuf tags of the following fields take two bytes instead of one, hence the extra byte.
             + self.changes.as_ref().map_or(0, |changes| 1 + length_delimited_field_len(changes.encoded_len()))
             + self.group.as_ref().map_or(0, |group| 1 + length_delimited_field_len(group.encoded_len()))
+            + self.thread.as_ref().map_or(0, |thread| 1 + length_delimited_field_len(thread.encoded_len()))
     }
 }
 
@@ -200,12 +205,22 @@ pub fn put_element(out: &mut BytesMut, head: &RecordHead, body: &[u8]) {
 
 /// Like `put_element`, but encodes a message together with its edits or reactions (`changes`).
 pub fn put_changed(out: &mut BytesMut, head: &RecordHead, body: &[u8], changes: &Changes) {
-    encode_record_with_kind_fields(
-        out,
-        head,
-        body,
-        KindFields { changes: changes::to_wire(changes), ..KindFields::default() },
-    );
+    put_from_history(out, head, body, Some(changes), None);
+}
+
+/// Like `put_element`, with what a read of history adds to a message: its edits and reactions, and its replies.
+pub(crate) fn put_from_history(
+    out: &mut BytesMut,
+    head: &RecordHead,
+    body: &[u8],
+    changes: Option<&Changes>,
+    thread: Option<&ThreadSummary>,
+) {
+    if changes.is_none() && thread.is_none() {
+        return put_element(out, head, body);
+    }
+    let (changes, thread) = (changes.and_then(changes::to_wire), thread.map(convert::thread_summary).map(Box::new));
+    encode_record_with_kind_fields(out, head, body, KindFields { changes, thread, ..KindFields::default() });
 }
 
 fn encode_record_with_kind_fields(out: &mut BytesMut, head: &RecordHead, body: &[u8], fields: KindFields) {
@@ -240,6 +255,9 @@ fn encode_record_with_kind_fields(out: &mut BytesMut, head: &RecordHead, body: &
     if head.expires != TimeMs(0) {
         encode_varint(EXPIRES_AT_TAG, out);
         encode_varint(head.expires.0, out);
+    }
+    if let Some(thread) = &fields.thread {
+        put_message(out, THREAD_TAG, thread);
     }
 }
 

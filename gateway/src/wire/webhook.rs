@@ -4,40 +4,51 @@ use bytes::Bytes;
 use fanout::hook::{Position, Told};
 use fanout::tail::Presence;
 use logstore::RecordKind;
-use logstore::id::{TimeMs, UserId};
+use logstore::id::TimeMs;
+use prost::Message;
 use sequencer::Record;
-use sequencer::state::ReportLog;
+use sequencer::state::{RecallBody, ReportLog};
 
 use super::{convert, json, proto};
 
 const BODY_MESSAGE_NAME: &str = "WebhookBody";
+/// The number of `WebhookEvent.record`.
+const RECORD_FIELD_NUMBER: u32 = 3;
+
+/// A [`proto::WebhookBody`] whose events are encoded already, because the generated types lack a record's thread.
+#[derive(Message)]
+struct RecordsBody {
+    #[prost(string, tag = "1")]
+    webhook: String,
+    #[prost(bytes = "vec", repeated, tag = "2")]
+    events: Vec<Vec<u8>>,
+    #[prost(uint64, tag = "3")]
+    begun: u64,
+}
 
 /// Builds the body of a webhook request that reports these records of one shard.
 pub fn records(source: &Told<'_>, records: &[Record]) -> Bytes {
-    let event = |one: &Record| {
-        let position = Position::At(source.shard, one.head.index).to_string();
-        if one.head.conversation == ReportLog::conversation() {
-            let report = ReportLog::decode_note(&one.body).map(|(number, report)| convert::report(number, report));
-            return proto::WebhookEvent { r#type: "report.created".into(), position, report, ..Default::default() };
-        }
-        let record = convert::record(one);
-        // An operator takes no part in the conversation, so their recall has the recipient of the recalled message.
-        let by_operator = record.recalled.as_ref().filter(|recalled| recalled.by_operator);
-        let sender = by_operator.map_or(one.head.sender, |recalled| UserId(recalled.sender));
-        proto::WebhookEvent {
-            r#type: event_type_name(one.head.kind).into(),
-            position,
-            record: Some(record),
-            presence: None,
-            report: None,
-            recipient: convert::recipient(one.head.conversation, sender),
-        }
-    };
-    let events = records.iter().map(event).collect();
-    json::to_bytes(
-        BODY_MESSAGE_NAME,
-        &proto::WebhookBody { webhook: source.hook.into(), events, begun: source.begun.0, as_of_ms: 0 },
-    )
+    let events = records.iter().map(|record| encode_event(source, record)).collect();
+    json::to_bytes(BODY_MESSAGE_NAME, &RecordsBody { webhook: source.hook.into(), events, begun: source.begun.0 })
+}
+
+/// Encodes the [`proto::WebhookEvent`] of a record.
+fn encode_event(source: &Told<'_>, stored: &Record) -> Vec<u8> {
+    let Record { head, body } = stored;
+    let position = Position::At(source.shard, head.index).to_string();
+    if head.conversation == ReportLog::conversation() {
+        let report = ReportLog::decode_note(body).map(|(number, report)| convert::report(number, report));
+        let event = proto::WebhookEvent { r#type: "report.created".into(), position, report, ..Default::default() };
+        return event.encode_to_vec();
+    }
+    // An operator takes no part in the conversation, so their recall has the recipient of the recalled message.
+    let recall = RecallBody::decode(body).filter(|recall| head.kind == RecordKind::RECALL && recall.by_operator);
+    let recipient = convert::recipient(head.conversation, recall.map_or(head.sender, |recall| recall.sender));
+    let event =
+        proto::WebhookEvent { r#type: event_type_name(head.kind).into(), position, recipient, ..Default::default() };
+    let mut encoded = event.encode_to_vec();
+    prost::encoding::message::encode(RECORD_FIELD_NUMBER, &convert::threaded_record(stored), &mut encoded);
+    encoded
 }
 
 /// Builds the webhook payload that reports users' presence (online status) as of `now`.
@@ -68,7 +79,7 @@ mod tests {
     use fanout::tail::Standing;
     use logstore::BodyPlace;
     use logstore::RecordHead;
-    use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId};
+    use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId, UserId};
 
     use super::*;
 
@@ -100,6 +111,13 @@ mod tests {
         assert_eq!((&event["record"]["seq_id"], &event["record"]["sender"]), (&3.into(), &"5".into()));
         assert!(event.get("presence").is_none());
         assert_eq!(event["recipient"], "0", "a group has no recipient");
+
+        let thread = fanout::ThreadedExtras::new(Default::default(), SeqId(2)).encode_to_vec();
+        let head = RecordHead { kind: RecordKind::TEXT.with_extras(), ..head };
+        let source = Told { hook: "archive", shard: ShardId(2), begun: LogIndex(1) };
+        let payload = records(&source, &[Record { head, body: fanout::extras::join(&thread, b"yes") }]);
+        let payload: serde_json::Value = serde_json::from_slice(&payload).unwrap();
+        assert_eq!(payload["events"][0]["record"]["extras"]["thread"], 2);
     }
 
     #[test]

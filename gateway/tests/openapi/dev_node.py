@@ -65,7 +65,7 @@ def create_fixture(prefix: str) -> Fixture:
         **dict.fromkeys(["users", "members", "ids", "mentions"], [member["user"]]),
         "user": member["user"],
         "names": names,
-        "seq_id": seq_id,
+        **dict.fromkeys(["seq_id", "thread"], seq_id),
         "seq_ids": [seq_id],
     }
     return Fixture(names[0], token, existing)

@@ -13,7 +13,7 @@ use logstore::{RecordKind, SegmentSet};
 use super::body::{CopiedText, CopiedTextOrigin, erasable_texts, find_copied_texts, original_text_hash};
 use crate::redaction::Erased;
 use crate::state::text_hash;
-use crate::state::{Friendship, Key, ReactedBody, ReportRow, greeting_author, redacted_rows};
+use crate::state::{Friendship, Key, ReactedBody, ReportRow, ThreadRow, greeting_author, redacted_rows};
 use crate::store::Row;
 use crate::{Error, GroupEdited, Malformed, Redaction, Result};
 
@@ -93,9 +93,22 @@ impl CopiedTextSearch<'_> {
         {
             self.places.insert(*conversation, *user);
         }
+        if let Row::Thread(page) = row {
+            return self.check_thread_page(key, page);
+        }
         for user in row_text_authors(key, row) {
             if self.erased.contains_key(&user) {
                 self.add_row_redaction(user, key, Vec::new())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes erased replies from a thread, whose count would include them once the erasure is no longer pending.
+    fn check_thread_page(&mut self, key: &Key, page: &ThreadRow) -> Result<()> {
+        for reply in &page.replies {
+            if let Some(erased) = self.erased.get(&reply.sender).filter(|erased| reply.index <= erased.upto) {
+                self.add_row_redaction(reply.sender, key, vec![erased.upto.0])?;
             }
         }
         Ok(())

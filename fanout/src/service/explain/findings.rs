@@ -74,7 +74,7 @@ pub(super) struct MessageFacts {
     pub seq: SeqId,
     pub state: MessageState,
     pub head: Option<RecordHead>,
-    /// The users whom the message mentioned when it was sent.
+    /// The users whom the message mentioned when it was sent, and those who wrote in its thread before.
     pub mentions: Vec<u64>,
     /// Whether the message mentioned everyone, and its sender may now notify a large group.
     pub notifies_everyone: bool,

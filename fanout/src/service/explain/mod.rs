@@ -23,8 +23,9 @@ use super::push::worker::PUSH_FOLLOWER_NAME;
 use super::{ServiceContext, Services, is_user_id, no_such_conversation, no_such_user, parse_conversation_id};
 use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::blocks::BlockedUsers;
+use crate::read::threads::{earlier_repliers, root_sender};
 use crate::tail::Presence;
-use crate::{Code, Extras, RequestError};
+use crate::{Code, RequestError, ThreadedExtras};
 
 /// Selects the users for whom the delivery of a message is explained.
 #[derive(Clone, Copy, Debug)]
@@ -200,7 +201,12 @@ async fn message_facts(
         Some(head) if head.has_expired(now) => MessageState::Expired,
         Some(_) => MessageState::Erased,
     };
-    let extras = record.map(|record| Extras::of(record.head.kind, &record.body)).unwrap_or_default();
+    let ThreadedExtras { mut extras, thread, .. } =
+        record.map(|record| ThreadedExtras::of(record.head.kind, &record.body)).unwrap_or_default();
+    if thread != SeqId(0) {
+        extras.mentions.extend(shard.look(|state| earlier_repliers(state, conversation, (thread, *seq), now)).await?);
+        extras.mentions.extend(root_sender(&shard, conversation, thread).await);
+    }
     let notifies_everyone = match head.filter(|_| extras.mentions_all) {
         Some(head) => shard.look(|state| may_notify_everyone(state, conversation, head.sender)).await?,
         None => false,

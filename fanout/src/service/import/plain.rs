@@ -10,11 +10,12 @@ use prost::Message;
 use sequencer::{GroupEdited, GroupSet, MessageName, PlainContent, PlainRecord, PlainStep, Record, Refusal};
 
 use super::Imports;
+use crate::read::pages::record_at;
 use crate::service::account::password::check_imported_hash;
 use crate::service::contact::check_text_length;
 use crate::service::message::check_body;
 use crate::service::name::{check_profile_nickname, check_title, normalize_reaction};
-use crate::{Extras, RequestError, extras};
+use crate::{Quote, RequestError, ThreadedExtras, extras};
 
 /// The length of the excerpt that an imported reply quotes.
 const EXCERPT_CHARS: usize = 100;
@@ -48,7 +49,7 @@ impl Imports {
         match &mut record.content {
             PlainContent::Message { kind, body } => {
                 check_body(limits, *kind, body).map_or(Ok(()), Err)?;
-                self.complete_quote(record.conversation, *kind, body).await?;
+                self.complete_references(record.conversation, *kind, body).await?;
                 let media = extras::media_of(*kind, body);
                 if !media.is_empty() {
                     let name = MessageName { conversation: record.conversation, sender: record.sender, id: record.id };
@@ -89,20 +90,30 @@ impl Imports {
         ))
     }
 
-    /// Fills in a quote that has no text from the stored message, so that a removed text does not return.
-    async fn complete_quote(
+    /// Completes a message's references to stored messages, of which the importer knows only the headers. A quote without
+    /// text gets it from the stored message, so that a removed text does not return. A reply to a reply joins its thread.
+    async fn complete_references(
         &self,
         conversation: ConversationId,
         kind: RecordKind,
         body: &mut Bytes,
     ) -> Result<(), RequestError> {
-        let mut extras = Extras::of(kind, body);
-        let Some(quote) = extras.reply_to.as_mut().filter(|quote| quote.preview.is_empty()) else { return Ok(()) };
-        let seq = SeqId(quote.seq_id);
-        let found = self.core.shard_of(conversation).history(conversation, seq, seq, 1, usize::MAX).await?;
-        if let Some(quoted) = found.first() {
-            quote.preview = Imports::excerpt(&String::from_utf8_lossy(extras::split(quoted.head.kind, &quoted.body).1));
-            *body = extras::join(&extras.encode_to_vec(), extras::split(kind, body).1);
+        let (shard, given) = (self.core.shard_of(conversation), ThreadedExtras::of(kind, body));
+        let mut all = given.clone();
+        // The quote of a thread's root stays without text.
+        let lacks_text = |quote: &&mut Quote| quote.preview.is_empty() && quote.seq_id != given.thread.0;
+        if let Some(quote) = all.extras.reply_to.as_mut().filter(lacks_text)
+            && let Some(Record { head, body }) = record_at(&shard, conversation, SeqId(quote.seq_id)).await?
+        {
+            quote.preview = Imports::excerpt(&String::from_utf8_lossy(extras::split(head.kind, &body).1));
+        }
+        if given.thread != SeqId(0)
+            && let Some(Record { head, body }) = record_at(&shard, conversation, given.thread).await?
+        {
+            all.thread = ThreadedExtras::root_of(head.kind, &body).unwrap_or(given.thread);
+        }
+        if all != given {
+            *body = extras::join(&all.encode_to_vec(), extras::split(kind, body).1);
         }
         Ok(())
     }

@@ -9,7 +9,7 @@ use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Refusal, Sen
 use skein_model::FIXED_LIMITS;
 use unicode_normalization::UnicodeNormalization;
 
-use crate::extras::media_of;
+use crate::extras::{media_of, quote_of_root};
 use crate::read::changes::edits_seen_by;
 use crate::read::quotes::strip_stale_quotes;
 use crate::read::streams::{is_placeholder, name_of};
@@ -20,7 +20,7 @@ use crate::service::text_check::TextField;
 use crate::service::{
     Messages, Outgoing, check_message, check_request_id, is_uuid_v7, no_such_conversation, parse_conversation_id,
 };
-use crate::{Code, Extras, RequestError, extras};
+use crate::{Code, Extras, RequestError, ThreadedExtras, extras};
 
 /// One page of a message's edit history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,6 +103,7 @@ impl Messages {
             // Concatenating two protobuf encodings merges them.
             said = [&said[..], &kept.encode_to_vec()].concat().into();
         }
+        said = in_thread_of(original, said)?;
         let plain = original.head.kind.plain();
         let (kind, body) = match said.is_empty() {
             true => (plain, content),
@@ -112,7 +113,7 @@ impl Messages {
     }
 
     /// The hash that the record `first` has if this edit repeats it. `None` if that cannot be known, because the hash
-    /// may cover application-defined data that was removed with the message.
+    /// may cover application-defined data or a thread that was removed with the message.
     async fn hash_of_retried_edit(
         &self,
         (edit, first): (MessageName, SeqId),
@@ -130,8 +131,8 @@ impl Messages {
             return Err(Refusal::IdempotencyConflict.into());
         }
         let Some(original) = shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop() else { return Ok(None) };
-        let may_have_kept_extra = keeps_extra && (original.head.kind.has_extras() || edits[0] != first);
-        if may_have_kept_extra && original.head.body == BodyPlace::Removed {
+        let may_have_kept_extras = original.head.kind.has_extras() || (keeps_extra && edits[0] != first);
+        if may_have_kept_extras && original.head.body == BodyPlace::Removed {
             return Ok(None);
         }
         let Outgoing { kind, body, .. } = self.new_version(&original, edit, new, keeps_extra).await?;
@@ -366,6 +367,24 @@ pub(in crate::service) fn as_message(record: Record) -> Result<Record, RequestEr
 
 pub(in crate::service) fn no_such_message(seq: SeqId) -> RequestError {
     RequestError::new(Code::BadRange, format!("there is no message {seq}"))
+}
+
+/// Adds a reply's thread, and a quote of its root, to the encoded extras of its new version if they lack them. An edit
+/// cannot move a message into or out of a thread.
+fn in_thread_of(original: &Record, extras: Bytes) -> Result<Bytes, RequestError> {
+    let (old, new) = (ThreadedExtras::of(original.head.kind, &original.body), ThreadedExtras::decode(&extras[..]));
+    let Ok(new) = new else { return Ok(extras) };
+    if ![SeqId(0), old.thread].contains(&new.thread) {
+        return Err(RequestError::new(Code::BadField, "thread: an edit cannot change the thread of a message"));
+    }
+    if old.thread == SeqId(0) {
+        return Ok(extras);
+    }
+    let root_sender = old.extras.reply_to.filter(|quote| quote.seq_id == old.thread.0).map_or(0, |quote| quote.sender);
+    let reply_to = new.extras.reply_to.is_none().then(|| quote_of_root(old.thread, UserId(root_sender)));
+    let thread = if new.thread == SeqId(0) { old.thread } else { SeqId(0) };
+    let added = ThreadedExtras::new(Extras { reply_to, ..Extras::default() }, thread);
+    Ok([&extras[..], &added.encode_to_vec()].concat().into())
 }
 
 /// An edit may keep or drop its message's media, but cannot add any, because media references are recorded only when a

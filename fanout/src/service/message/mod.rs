@@ -6,12 +6,14 @@ mod reaction_batch;
 pub(super) mod send;
 #[cfg(feature = "plants")]
 mod stale_read;
+pub(super) mod thread;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, SeqId, UserId};
+use sequencer::state::Upkeep;
 use sequencer::{BucketOwner, Record, Stored};
 
 use super::conversation::direct::OpenDirectCache;
@@ -22,6 +24,7 @@ use crate::read::changes::{ChangeSet, strip_changes_to_hidden_messages};
 use crate::read::hidden::HiddenNearby;
 use crate::read::lasting_changes::{LastingChangeSearch, PageCandidates};
 use crate::read::pages::{ReadBudget, read_newest_records, read_oldest_first};
+use crate::read::threads::{self, ThreadSummary};
 use crate::read::visibility::VisibleRecords;
 use crate::{Changes, Code, Limits, RequestError, extras};
 use reaction_batch::ReactionBatcher;
@@ -56,6 +59,9 @@ pub struct HistoryPage {
     pub next_from: Option<SeqId>,
     /// The edits and reactions of each message that has any, by the message's seq_id.
     pub changes: BTreeMap<SeqId, Changes>,
+    /// The summary of each thread in which the reader sees a reply, by its root's seq_id.
+    #[doc(hidden)]
+    pub threads: BTreeMap<SeqId, ThreadSummary>,
 }
 
 /// Default number of records per page.
@@ -111,22 +117,36 @@ pub(super) async fn history(
     reader: UserId,
     query: HistoryQuery,
 ) -> Result<HistoryPage, RequestError> {
-    let mut page = unedited_history(core, reader, query).await?;
+    let (mut page, upkeep) = read_unedited(core, reader, query).await?;
     let shard = core.shard_of(query.conversation);
     let seqs: Vec<SeqId> = page.records.iter().map(|record| record.head.seq).collect();
     page.changes = apply_edits_to_history_page(shard, query.conversation, reader, &mut page.records).await?;
     if let Some(&left) = seqs.get(page.records.len()) {
         page.next_from = Some(left);
     }
+    let may_be_root = |seq: &SeqId| upkeep.as_ref().is_some_and(|upkeep| upkeep.may_have_replies(*seq));
+    let roots: Vec<SeqId> = page.records.iter().map(|record| record.head.seq).filter(may_be_root).collect();
+    if !roots.is_empty() {
+        page.threads = Box::pin(threads::summaries(shard, (query.conversation, reader), &roots)).await?;
+    }
     Ok(page)
 }
 
-/// Like `history`, but returns messages in their original form, without edits or reactions.
+/// Like `history`, but returns messages in their original form, without edits, reactions or summaries of threads.
 pub(super) async fn unedited_history(
     core: &ServiceContext,
     reader: UserId,
     query: HistoryQuery,
 ) -> Result<HistoryPage, RequestError> {
+    Ok(read_unedited(core, reader, query).await?.0)
+}
+
+/// Also returns the conversation's optional state.
+async fn read_unedited(
+    core: &ServiceContext,
+    reader: UserId,
+    query: HistoryQuery,
+) -> Result<(HistoryPage, Option<Arc<Upkeep>>), RequestError> {
     parse_conversation_id(query.conversation)?;
     let shard = core.shard_of(query.conversation);
     let seen = shard.read_linearizable(|state| {
@@ -137,15 +157,16 @@ pub(super) async fn unedited_history(
         Ok::<_, RequestError>((
             VisibleRecords::newest_known_seq(row, conversation.last_seq),
             seen,
-            conversation.upkeep.clone().filter(|upkeep| !upkeep.lifetimes.is_empty()),
+            conversation.upkeep.clone(),
             row.paged_hidden().is_some(),
         ))
     });
-    let (head, visible, upkeep_with_lifetimes, has_paged_hidden) = seen.await??;
+    let (head, visible, upkeep, has_paged_hidden) = seen.await??;
     #[cfg(feature = "plants")]
     let (head, visible) = stale_read::stale_snapshot(reader, query.conversation, (head, visible));
     let wanted = visible_query_range(&query, &visible, core.limits.history_span)?;
-    let PageCandidates { records: wanted, next_from: unsearched } = match upkeep_with_lifetimes.as_deref() {
+    let upkeep_with_lifetimes = upkeep.as_deref().filter(|upkeep| !upkeep.lifetimes.is_empty());
+    let PageCandidates { records: wanted, next_from: unsearched } = match upkeep_with_lifetimes {
         None => PageCandidates { records: wanted, next_from: None },
         Some(upkeep) => {
             let HistoryQuery { conversation, newest_first, .. } = query;
@@ -160,7 +181,8 @@ pub(super) async fn unedited_history(
         let next_from = next_page_start(&records, &wanted, query.newest_first);
         (records, next_from)
     };
-    Ok(HistoryPage { records, head, next_from: next_from.or(unsearched), changes: BTreeMap::new() })
+    let (changes, threads) = Default::default();
+    Ok((HistoryPage { records, head, next_from: next_from.or(unsearched), changes, threads }, upkeep))
 }
 
 /// Reads a page of the records `wanted`, for a reader who can see the records `visible`.

@@ -17,7 +17,8 @@ use super::mention_all::{MentionOfAll, may_notify_everyone};
 use super::policy::{self, MemberPushFacts};
 use super::queue::PendingPush;
 use crate::read::streams::completed_message;
-use crate::{Extras, RequestError};
+use crate::read::threads::{earlier_repliers, root_sender};
+use crate::{Extras, RequestError, ThreadedExtras};
 
 /// The number of members examined each time the shard's state is locked for reading.
 pub(super) const MEMBERS_PER_READ: usize = 500;
@@ -27,6 +28,7 @@ pub(super) const MEMBERS_PER_READ: usize = 500;
 pub(super) struct MessageWithMentions {
     /// The record that completes the message, without its body.
     record: Record,
+    /// The users whom it mentions by name, and those who wrote in its thread.
     named: Vec<u64>,
     mentions_all: bool,
 }
@@ -60,7 +62,8 @@ pub(super) async fn pending_pushes(
         let is_there = record.head.body != BodyPlace::Removed && record.head.time >= since;
         let head = record.head;
         if is_there && let Some(message) = completed_message(record) {
-            let Extras { mentions: named, mentions_all, .. } = Extras::of(message.head.kind, &message.body);
+            let Extras { mentions, mentions_all, .. } = Extras::of(message.head.kind, &message.body);
+            let named = [mentions, thread_writers(shard, &message).await?].concat();
             let record = Record { head, body: Bytes::new() };
             heard.entry(record.head.conversation).or_default().push(MessageWithMentions {
                 record,
@@ -74,6 +77,17 @@ pub(super) async fn pending_pushes(
         collect_pushes_for_conversation(shard, conversation, &heard, group_members, &mut audience).await?;
     }
     Ok(audience)
+}
+
+/// Returns the users who wrote in a reply's thread before it. They are notified of it as of a mention by name.
+pub(super) async fn thread_writers(shard: &Shard, Record { head, body }: &Record) -> Result<Vec<u64>, RequestError> {
+    let Some(root) = ThreadedExtras::root_of(head.kind, body) else { return Ok(Vec::new()) };
+    let now = shard.now();
+    let mut users = shard.look(|state, _| earlier_repliers(state, head.conversation, (root, head.seq), now)).await?;
+    users.extend(Box::pin(root_sender(shard, head.conversation, root)).await);
+    users.sort_unstable();
+    users.dedup();
+    Ok(users)
 }
 
 /// Returns the candidate notifications of a mention of everyone for the next members whose ids are above `after`. Omits

@@ -146,12 +146,14 @@ impl PushDecider {
             let notifies_everyone = seen.in_large_group
                 && extras.mentions_all
                 && shard.look(|state, _| may_notify_everyone(state, conversation, record.head.sender)).await?;
-            let member = seen.policy_input(user, &record, extras.mentions.contains(&user.0));
+            let is_named =
+                extras.mentions.contains(&user.0) || audience::thread_writers(shard, &record).await?.contains(&user.0);
+            let member = seen.policy_input(user, &record, is_named);
             if !policy::should_notify_member(MemberPushFacts { notifies_everyone, ..member }) {
                 continue;
             }
             let calls = |before: &Record| Extras::of(before.head.kind, &before.body).calls(user);
-            let is_mention = extras.calls(user) || records.iter().any(calls);
+            let is_mention = is_named || extras.mentions_all || records.iter().any(calls);
             return Ok(Ok(MessageToNotify { record, is_mention }));
         }
         Ok(Err(why))

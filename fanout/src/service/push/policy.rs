@@ -18,7 +18,7 @@ pub(super) struct MemberPushFacts {
     pub sees: bool,
     /// Whether the member has muted the conversation.
     pub is_muted: bool,
-    /// Whether the message mentions the member by name.
+    /// Whether the message mentions the member by name, or is a reply in a thread in which they wrote.
     pub is_named: bool,
     /// Whether the message mentions everyone, and is from a sender who may notify a large group.
     pub notifies_everyone: bool,

@@ -10,7 +10,7 @@ use sequencer::Record;
 use crate::search::lookup::{Filter, HitKey};
 use crate::search::text::{MatchedRanges, MessageText};
 use crate::service::message::PAGE_BYTES;
-use crate::service::{HistoryPage, Page};
+use crate::service::{HistoryPage, Page, ThreadSummary};
 use crate::{Changes, Code, RequestError};
 
 /// A message that matches a query.
@@ -21,6 +21,8 @@ pub struct SearchHit {
     pub record: Record,
     /// Its edits and reactions.
     pub changes: Option<Changes>,
+    /// Its replies, if it is the root of a thread.
+    pub thread: Option<ThreadSummary>,
     /// The parts that match.
     pub ranges: MatchedRanges,
 }
@@ -69,10 +71,12 @@ impl PageBuilder {
     }
 }
 
-fn hits_in(HistoryPage { records, mut changes, .. }: HistoryPage, filter: &Filter) -> impl Iterator<Item = SearchHit> {
+fn hits_in(page: HistoryPage, filter: &Filter) -> impl Iterator<Item = SearchHit> {
+    let HistoryPage { records, mut changes, mut threads, .. } = page;
     let admitted = records.into_iter().filter(|record| filter.admits(record.head.sender, record.head.sent_at()));
     admitted.filter_map(move |record| {
         let ranges = filter.query.find_in(&MessageText::of(record.head.kind, &record.body))?;
-        Some(SearchHit { changes: changes.remove(&record.head.seq), record, ranges })
+        let seq = record.head.seq;
+        Some(SearchHit { changes: changes.remove(&seq), thread: threads.remove(&seq), record, ranges })
     })
 }

@@ -12,7 +12,7 @@ use super::{Streams, text_message};
 use crate::read::streams::PLACEHOLDER;
 use crate::service::Outgoing;
 use crate::service::account::unexpected_outcome_error;
-use crate::{Code, Extras, RequestError};
+use crate::{Code, Extras, RequestError, ThreadedExtras};
 
 impl Streams {
     /// Ends an open stream in `state`, and returns the edit record's seq_id. An empty `text` keeps the placeholder.
@@ -93,8 +93,8 @@ impl Streams {
 
 fn version_of(stream: &StoredStream, state: u32, text: &str) -> Outgoing {
     let head = &stream.message.head;
-    let extras = Extras { stream: state, ..Extras::of(head.kind, &stream.message.body) };
-    text_message(head.conversation, ending_id(head), &extras, if text.is_empty() { PLACEHOLDER } else { text })
+    let extras = ThreadedExtras::of(head.kind, &stream.message.body);
+    text_message(head.conversation, ending_id(head), (extras, state), if text.is_empty() { PLACEHOLDER } else { text })
 }
 
 fn already_ended() -> RequestError {

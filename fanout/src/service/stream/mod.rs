@@ -35,7 +35,7 @@ use super::message::send::Sender;
 use super::{HistoryQuery, Outgoing, Removals, ServiceContext, check_message};
 use crate::read::streams::{PLACEHOLDER, is_placeholder, name_of};
 use crate::tail::{StreamPiece, Tails};
-use crate::{Code, Extras, RequestError, extras};
+use crate::{Code, Extras, RequestError, ThreadedExtras, extras};
 use stored::{Phase, StoredStream, text_of};
 use texts::StreamTexts;
 
@@ -64,8 +64,13 @@ impl Streams {
 
     /// Opens a stream, and returns its message's seq_id.
     pub async fn open(&self, name: MessageName, extras: Extras) -> Result<SeqId, RequestError> {
-        let placeholder =
-            |stream| text_message(name.conversation, name.id, &Extras { stream, ..extras.clone() }, PLACEHOLDER);
+        self.open_with(name, ThreadedExtras::new(extras, SeqId(0))).await
+    }
+
+    /// Like [`Streams::open`], for a message that may be a reply in a thread.
+    #[doc(hidden)]
+    pub async fn open_with(&self, name: MessageName, extras: ThreadedExtras) -> Result<SeqId, RequestError> {
+        let placeholder = |state| text_message(name.conversation, name.id, (extras.clone(), state), PLACEHOLDER);
         if let Some(fault) = check_message(&self.core.limits, name.sender, &placeholder(0)) {
             return Err(fault);
         }
@@ -204,8 +209,15 @@ fn may_be_stored(fault: &RequestError) -> bool {
     matches!(fault.code, Code::Timeout | Code::Unavailable | Code::Draining | Code::IdempotencyConflict)
 }
 
-fn text_message(conversation: ConversationId, client_msg_id: ClientMsgId, extras: &Extras, text: &str) -> Outgoing {
-    let (kind, body) = match extras.is_empty() {
+/// Builds a text message whose [`Extras::stream`] is `state`.
+fn text_message(
+    conversation: ConversationId,
+    client_msg_id: ClientMsgId,
+    (mut extras, state): (ThreadedExtras, u32),
+    text: &str,
+) -> Outgoing {
+    extras.extras.stream = state;
+    let (kind, body) = match extras.encoded_len() == 0 {
         true => (RecordKind::TEXT, Bytes::copy_from_slice(text.as_bytes())),
         false => (RecordKind::TEXT.with_extras(), extras::join(&extras.encode_to_vec(), text.as_bytes())),
     };

@@ -61,7 +61,7 @@ async fn permissions_hold_under_concurrent_operations() {
     }
 }
 
-fn seeds_to_run() -> std::ops::Range<u64> {
+pub fn seeds_to_run() -> std::ops::Range<u64> {
     let Ok(given) = std::env::var("SKEIN_SEEDS") else { return 0..1 };
     let (from, to) = given.split_once("..").expect("SKEIN_SEEDS is FROM..TO");
     from.parse().expect("a number")..to.parse().expect("a number")

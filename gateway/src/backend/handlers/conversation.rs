@@ -9,7 +9,7 @@ use logstore::id::{SeqId, ShardId, UserId};
 use sequencer::{Retention, ShardTable};
 
 use super::Answer;
-use super::paging::{DEFAULT_HISTORY_PAGE_SIZE, encode_page, page_size};
+use super::paging::{DEFAULT_HISTORY_PAGE_SIZE, encode_page, encode_thread_page, page_size};
 use crate::backend::Caller;
 use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
@@ -88,8 +88,11 @@ pub(super) async fn history(core: &LocalCore, caller: Caller, body: Bytes) -> An
         limit: page_size(request.limit, DEFAULT_HISTORY_PAGE_SIZE, core.limits().history_records),
         newest_first: request.newest_first,
     };
-    let page = core.services().messages.history(caller.user, query).await?;
-    Ok(encode_page(&page))
+    let messages = &core.services().messages;
+    Ok(match request.thread {
+        0 => encode_page(&messages.history(caller.user, query).await?),
+        root => encode_thread_page(&Box::pin(messages.thread(caller.user, SeqId(root), query)).await?),
+    })
 }
 
 #[cfg(test)]

@@ -151,7 +151,7 @@ impl<'a> ShardWriter<'a> {
         let mut row = match (&key, self.erasers[log].row(&key)) {
             (Key::UserShards(_) | Key::Redacted(_), _) => return Ok(None),
             (_, Some(redacted)) => redacted.clone(),
-            (Key::Conversation(_) | Key::Member(..), None) => {
+            (Key::Conversation(_) | Key::Member(..) | Key::Thread(..), None) => {
                 delta::decode_value(self.sources[log].shard(), &key, &stored.value.unwrap_or_default())?
             }
             (_, None) => return Ok(Some(stored)),
@@ -218,6 +218,7 @@ fn renumber(row: &mut Row, change: impl Fn(&mut LogIndex)) {
             }
         }
         Row::Member(row) => change(&mut row.changed_at),
+        Row::Thread(row) => row.replies.iter_mut().for_each(|reply| change(&mut reply.index)),
         _ => {}
     }
 }

@@ -13,16 +13,17 @@
 //! ```
 //!
 //! Invariants: decoding never panics on any input, checks each length before allocating, and accepts only what the
-//! encoder could have written. A `Send` command is read without copying: the state machine reads its first 72 bytes and
-//! never its body.
+//! encoder could have written. A `Send` command is read without copying: the state machine reads its first 72 bytes and,
+//! only if the message has extras, the thread in them.
 //!
 //! `Send` is the only command with a hand-written encoding. Sends are most of the load, so each is written in one piece
 //! and read without being decoded or copied. A send also uses the `sub` byte of the command header, which the
 //! macro-generated encoders cannot do.
 
 use bytes::{Bytes, BytesMut};
-use logstore::id::{BodyHash, ClientMsgId, ConnectionId, ConversationId, TimeMs, UserId};
+use logstore::id::{BodyHash, ClientMsgId, ConnectionId, ConversationId, SeqId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordKind};
+use skein_model::ThreadedExtras;
 
 use super::{Command, Edit, ImportedRecord, PlainRecord, Send};
 use crate::codec::{ByteCounter, Fields, Format, Malformed, Sink, Tagged};
@@ -374,18 +375,17 @@ pub struct SendView<'a> {
     fields: &'a [u8; 64],
     kind: u8,
     body_offset: usize,
-    body_len: usize,
+    body: &'a [u8],
 }
 
 impl<'a> SendView<'a> {
     fn read(payload: &'a [u8], head: &CommandHeader) -> Result<SendView<'a>, Malformed> {
         let begin = head.offset + COMMAND_HEADER_LEN;
-        let fields = payload.get(begin..begin + head.len).and_then(|fields| fields.first_chunk());
-        let Some(fields) = fields else {
+        let fields = payload.get(begin..begin + head.len).and_then(|fields| fields.split_first_chunk());
+        let Some((fields, body)) = fields else {
             return Err(Malformed { offset: begin, what: "a send header of 64 bytes" });
         };
-        let body_len = head.len - fields.len();
-        Ok(SendView { fields, kind: head.sub, body_offset: begin + fields.len(), body_len })
+        Ok(SendView { fields, kind: head.sub, body_offset: begin + fields.len(), body })
     }
 
     fn u64<const AT: usize>(&self) -> u64 {
@@ -417,13 +417,18 @@ impl<'a> SendView<'a> {
         self.u64::<56>()
     }
     pub fn body_len(&self) -> usize {
-        self.body_len
+        self.body.len()
+    }
+
+    /// The root of the thread in which the message is a reply.
+    pub(crate) fn thread(&self) -> Option<SeqId> {
+        ThreadedExtras::root_of(self.kind(), self.body)
     }
 
     /// The location of the message body in the payload. The casts are safe because payloads are far below 4 GiB: a
     /// command's length is 32 bits, and entry size is limited.
     pub fn body(&self) -> BodyPlace {
-        BodyPlace::InEntry { offset: self.body_offset as u32, len: self.body_len as u32 }
+        BodyPlace::InEntry { offset: self.body_offset as u32, len: self.body.len() as u32 }
     }
 
     fn to_owned(&self, payload: &Bytes) -> Send {
@@ -435,7 +440,7 @@ impl<'a> SendView<'a> {
             kind: self.kind(),
             body_hash: self.body_hash(),
             checked_upto: self.checked_upto(),
-            body: payload.slice(self.body_offset..self.body_offset + self.body_len),
+            body: payload.slice(self.body_offset..self.body_offset + self.body.len()),
         }
     }
 }

@@ -281,3 +281,10 @@ row_fields!(UserRow => UserRow::level);
 impl ListItem for MemberRow {
     const LEN_MIN: usize = 4;
 }
+
+impl ImportedRecord {
+    /// The root of the thread in which the record is a reply.
+    pub(crate) fn thread(&self) -> Option<SeqId> {
+        skein_model::ThreadedExtras::root_of(self.kind, self.body.as_ref()?).filter(|root| *root < self.seq)
+    }
+}

@@ -28,7 +28,7 @@ pub struct Send {
     /// it did not search (the fast path). The search is needed only if the message id is older than the in-memory
     /// deduplication window.
     pub checked_upto: u64,
-    /// The message body, which the shard does not interpret.
+    /// The message body. The shard reads only the thread in its extras.
     pub body: Bytes,
 }
 

@@ -18,6 +18,7 @@ pub enum Redaction {
         /// The key of a state row that may hold text written by a user; see [`Key::may_hold_words`].
         key: Key,
         /// Hashes of texts that the user wrote. They identify the user's text in fields that do not record an author.
+        /// For a page of a thread, it is instead the log index up to which the user's replies are erased.
         texts: Vec<u64>,
     },
     /// Marks a part of a record's body for removal from segments.

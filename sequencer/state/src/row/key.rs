@@ -3,7 +3,7 @@
 use logstore::id::LogIndex;
 use logstore::id::{Bucket, ConversationId, MediaId, SeqId, UserId};
 
-use crate::row::{ChangesRow, Key, ReportKey, ReportLog, SeqPage, table_key};
+use crate::row::{ChangesRow, Key, ReportKey, ReportLog, SeqPage, ThreadRow, table_key};
 
 impl Key {
     /// The key of the row that records, for compaction, that a conversation was trimmed.
@@ -26,6 +26,12 @@ impl Key {
     #[doc(hidden)]
     pub fn seq_page(conversation: ConversationId, user: UserId, seq: SeqId) -> Key {
         Key::SeqPage(conversation, user, SeqPage::number_of(seq))
+    }
+
+    /// The key of the newest page of a thread's replies.
+    #[doc(hidden)]
+    pub fn thread(conversation: ConversationId, root: SeqId) -> Key {
+        Key::Thread(conversation, root, ThreadRow::NEWEST)
     }
 
     /// The bucket whose owner stores this row. `None` for a row that describes a whole shard.

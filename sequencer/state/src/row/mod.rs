@@ -60,6 +60,8 @@ pub use message::requests::RequestsRow;
 #[doc(hidden)]
 pub use message::seq_page::{PagedSeqs, SeqPage};
 pub use message::signal::{News, SignalBody};
+#[doc(hidden)]
+pub use message::thread::{ThreadReply, ThreadRow};
 pub use place_index::{PlaceIndexStage, UserShardsRow};
 pub use placement::{MapUpdate, PlanUpdate, ReplicaRole};
 pub use push::{PushToken, PushTokensRow, Token};

@@ -17,7 +17,7 @@ tables! {
         digest 0, cache 80, parts 1024, text true;
     /// A member's row.
     2 => members: Member(conversation: ConversationId, user: UserId) -> MemberRow,
-        digest 1, cache 80, parts 1024, text true;
+        digest 1, cache 76, parts 1024, text true;
     /// An account.
     3 => users: User(id: UserId) -> UserRow,
         digest 2, cache 32, parts 256, text true;
@@ -111,4 +111,8 @@ tables! {
     #[doc(hidden)]
     52 => requests: Requests(conversation: ConversationId, user: UserId) -> RequestsRow,
         digest 52, cache 2, parts 256, text false;
+    /// A page of the replies in a thread. It has no text, but an erasure must remove the user's replies from it.
+    #[doc(hidden)]
+    53 => threads: Thread(conversation: ConversationId, root: SeqId, page: u32) -> ThreadRow,
+        digest 53, cache 4, parts 256, text true;
 }

@@ -2,8 +2,8 @@
 
 use crate::row::{
     BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow,
-    PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, RequestsRow, SeqPage, UploadsRow, UserRow,
-    UserShardsRow,
+    PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow,
+    UserRow, UserShardsRow,
 };
 use crate::table::Weigh;
 
@@ -125,6 +125,12 @@ impl Weigh for MediaPage {
 impl Weigh for RequestsRow {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.requests[..])
+    }
+}
+
+impl Weigh for ThreadRow {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self.page_ends[..]) + size_of_val(&self.replies[..])
     }
 }
 

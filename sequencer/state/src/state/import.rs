@@ -349,6 +349,8 @@ impl ShardState {
             .expect("the caller has checked that the conversation exists");
         (row.last_seq, row.last_ordinal, row.last_time, row.last_index) = (seq, ordinal, time, out.index);
         let expires = row.expires(kind, seq, time);
+        // The export has said which messages can be roots. Before format level 11, the field had no meaning.
+        let root = record.thread().filter(|root| row.upkeep.as_ref().is_some_and(|kept| kept.may_have_replies(*root)));
         self.own.note_accepted(seq, server_msg_id, body_hash, kind.is_countable());
         let stored = Stored { seq, server_msg_id, time, duplicate: false };
         self.dedup.remember(kind, key, &stored, body_hash);
@@ -370,6 +372,9 @@ impl ShardState {
             body,
             expires,
         };
+        if let Some(root) = root {
+            self.add_reply(root, &head);
+        }
         out.imported.push(CommittedRecord { head, origin: ConnectionId(0), command_offset: offset, made_body: None });
     }
 

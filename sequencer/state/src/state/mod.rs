@@ -86,7 +86,7 @@ pub use crate::row::{
     ReportSubject, ReportedContent,
 };
 #[doc(hidden)]
-pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow, SeqPage};
+pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow, SeqPage, ThreadReply, ThreadRow};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};

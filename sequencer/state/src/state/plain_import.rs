@@ -256,6 +256,8 @@ impl ShardState {
         if !kind.is_countable() || kind == RecordKind::SIGNAL {
             return Err(Refusal::ImportMisfit);
         }
+        let root = skein_model::ThreadedExtras::root_of(kind, body);
+        root.map_or(Ok(()), |root| self.check_thread(key.conversation, root))?;
         let body_hash = Send::hash_of(kind, body);
         let record = ValidatedRecord {
             conversation: key.conversation,
@@ -271,6 +273,9 @@ impl ShardState {
         let row = self.tables.conversations.get_mut(&key.conversation).expect("the conversation has been checked");
         let stored = append(&mut self.own, row, record, out);
         self.dedup.remember(kind, key, &stored, body_hash);
+        if let Some((root, appended)) = root.zip(out.records.last()) {
+            self.add_reply(root, &appended.head);
+        }
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + body.len() as u64;
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! The send path: routes a request's messages to their shards and collects the outcomes.
 //!
 //! The fast path makes one Raft proposal per shard and spawns no task. A request takes the slow path if any of its
-//! messages goes to a 1:1 conversation that does not exist yet, references media, needs a verdict from the pre-send
-//! hook, or counts against a rate limit on another node. On the slow path, a task creates the conversation, records the
-//! media references and waits for the verdict and the count before proposing.
+//! messages goes to a 1:1 conversation that does not exist yet, references media, is a reply in a thread, needs a
+//! verdict from the pre-send hook, or counts against a rate limit on another node. On the slow path, a task creates the
+//! conversation, records the media references, checks the root, and waits for the verdict and the count before proposing.
 //!
 //! Invariants:
 //!
@@ -13,7 +13,9 @@
 //!   verdicts.
 
 mod before_send;
+mod replies;
 mod shard_batch;
+mod verdicts;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -34,7 +36,7 @@ use crate::service::conversation::direct::OpenDirectCache;
 use crate::service::media::Media;
 use crate::service::rate_limit::{OverLimit, RATE_RETRY_AFTER, Rate, RateLimiter};
 use crate::service::{ServiceContext, no_such_conversation, timeout};
-use crate::{Code, RequestError};
+use crate::{Code, RequestError, ThreadedExtras};
 
 use before_send::MessagesAwaitingHook;
 use shard_batch::{SendCommands, ShardBatch, split_by_shard};
@@ -54,6 +56,15 @@ struct SendRequest {
     /// The hashes of the message bodies as the client sent them. Empty if the server has not modified the messages.
     hashes: Vec<BodyHash>,
     done: Done,
+}
+
+impl SendRequest {
+    /// Call this before changing a message.
+    fn remember_hashes(&mut self) {
+        if self.hashes.is_empty() {
+            self.hashes = self.messages.iter().map(|m| sequencer::Send::hash_of(m.kind, &m.body)).collect();
+        }
+    }
 }
 
 /// Proposes users' messages to the shards that own their conversations.
@@ -83,7 +94,7 @@ impl Sender {
         let judged = self.start_before_send_check(sender, &messages, &over);
         let request = SendRequest { sender, origin, messages, over, judged, hashes: Vec::new(), done };
         let Some(request) = self.queue_behind_slow_request(request) else { return };
-        let refers = request.messages.iter().any(|m| m.kind.has_extras() && !media_of(m.kind, &m.body).is_empty());
+        let refers = request.messages.iter().any(|m| m.kind.has_extras() && refers_to_media_or_thread(m));
         if request.judged.is_none()
             && !refers
             && !request.messages.iter().any(|message| self.rates.is_counted_elsewhere(message.conversation))
@@ -173,15 +184,16 @@ impl Sender {
         next
     }
 
-    /// Waits for the pre-send hook's verdicts, records which media the messages refer to, opens any 1:1 conversations
-    /// that are not open yet, and then proposes the messages to their shards.
+    /// Waits for the pre-send hook's verdicts, checks replies, records which media the messages refer to, opens any 1:1
+    /// conversations that are not open yet, and then proposes the messages to their shards.
     ///
     /// If a 1:1 conversation can never be opened, its message is still proposed, and the state machine rejects it. That
     /// way the message uses up its position in the send order, and later messages do not wait for it. If opening failed
     /// only temporarily, the message is not proposed. The proposer then rejects later messages in that conversation,
     /// until the client resends them with a higher epoch (the number of its run of ordered sends).
     async fn open_conversations_and_propose(self: &Arc<Self>, request: SendRequest) {
-        let mut request = before_send::await_and_apply_verdicts(request).await;
+        let request = before_send::await_and_apply_verdicts(request).await;
+        let mut request = self.check_replies(request).await;
         let (done, mut failed) =
             self.media.record_media_references(request.sender, &mut request.messages, request.done).await;
         request.done = done;
@@ -238,6 +250,11 @@ impl Sender {
             self.core.shard(shard).propose(sends.into_proposal(reply));
         }
     }
+}
+
+#[inline(never)]
+fn refers_to_media_or_thread(Outgoing { kind, body, .. }: &Outgoing) -> bool {
+    !media_of(*kind, body).is_empty() || ThreadedExtras::root_of(*kind, body).is_some()
 }
 
 /// Maps each rate-limited conversation to the error its senders get.

@@ -3,6 +3,7 @@
 use bytes::{Bytes, BytesMut};
 use logstore::id::{ConversationId, SeqId, UserId};
 use prost::Message;
+use skein_protocol::thread::Threaded;
 
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
@@ -11,20 +12,19 @@ use crate::backend::local::LocalCore;
 use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 use fanout::service::HistoryPage;
-use fanout::{Extras, RequestError};
+use fanout::{Extras, RequestError, ThreadedExtras};
 
 fn parse_message_ref(conversation: &Bytes, seq_id: u64) -> Result<(ConversationId, SeqId), RequestError> {
     Ok((convert::conversation_id(conversation)?, SeqId(seq_id)))
 }
 
 pub(crate) async fn edit(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let request: proto::EditMessage = parse(body)?;
+    let (request, thread) = parse::<Threaded<proto::EditMessage>>(body)?.into_parts();
     let (message, id) =
         (parse_message_ref(&request.conversation, request.seq_id)?, convert::request_id(&request.request_id)?);
     // A client may send back the extras that it has read, but only the end of a stream sets the stream's state.
-    let extras = request.extras.map(|extras| Extras { stream: 0, ..extras });
-    let extras = extras.filter(|extras| !extras.is_empty()).map_or_else(Bytes::new, |e| e.encode_to_vec().into());
-    let (new, keeps_extra) = ((extras, request.content), !request.remove_extra);
+    let extras = ThreadedExtras::new(Extras { stream: 0, ..request.extras.unwrap_or_default() }, thread);
+    let (new, keeps_extra) = ((extras.encode_to_vec().into(), request.content), !request.remove_extra);
     let told = core.services().messages.edit_with(caller.user, message, id, new, keeps_extra).await?;
     Ok(encode(&proto::EditReply { seq_id: told.0 }))
 }
@@ -43,7 +43,13 @@ pub(crate) async fn versions(core: &LocalCore, caller: Caller, body: Bytes) -> A
     let (message, from) = (parse_message_ref(&request.conversation, request.seq_id)?, SeqId(request.from_seq));
     let page = core.services().messages.versions(caller.user, message, from).await?;
     let (records, next_from) = (page.versions, page.next_from);
-    Ok(encode_page(&HistoryPage { records, head: message.1, next_from, changes: Default::default() }))
+    Ok(encode_page(&HistoryPage {
+        records,
+        head: message.1,
+        next_from,
+        changes: Default::default(),
+        threads: Default::default(),
+    }))
 }
 
 pub(crate) async fn reactors(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

@@ -26,11 +26,8 @@ pub(crate) async fn search(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     };
     let page = core.services().search.page(caller.user, &request).await?;
     let (mut out, mut matches) = (BytesMut::new(), Vec::new());
-    for SearchHit { record: message, changes, ranges, .. } in &page.items {
-        match changes {
-            Some(changes) => record::put_changed(&mut out, &message.head, &message.body, changes),
-            None => record::put_element(&mut out, &message.head, &message.body),
-        }
+    for SearchHit { record: message, changes, thread, ranges, .. } in &page.items {
+        record::put_from_history(&mut out, &message.head, &message.body, changes.as_ref(), thread.as_ref());
         matches.push(proto::SearchMatch { ranges: to_wire(&ranges.content), preview_ranges: to_wire(&ranges.preview) });
     }
     out.unsplit(encode(&proto::SearchReply {

@@ -4,9 +4,10 @@
 
 use bytes::Bytes;
 use fanout::tail::StreamPiece;
-use fanout::{Code, RequestError};
+use fanout::{Code, RequestError, ThreadedExtras};
 use logstore::id::{ClientMsgId, SeqId, UserId};
 use sequencer::MessageName;
+use skein_protocol::thread::Threaded;
 
 use crate::auth::Role;
 use crate::backend::Caller;
@@ -16,11 +17,12 @@ use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
 pub(crate) async fn open(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let (sender, request) = (writer(caller)?, parse::<proto::OpenStream>(body)?);
+    let (sender, (request, thread)) = (writer(caller)?, parse::<Threaded<proto::OpenStream>>(body)?.into_parts());
     let conversation = convert::conversation_id(&request.conversation)?;
     let id = ClientMsgId(convert::id16(&request.client_msg_id, "client_msg_id")?);
     let name = MessageName { conversation, sender, id };
-    let seq = core.services().streams.open(name, request.extras.unwrap_or_default()).await?;
+    let extras = ThreadedExtras::new(request.extras.unwrap_or_default(), thread);
+    let seq = core.services().streams.open_with(name, extras).await?;
     Ok(encode(&proto::OpenedStream { seq_id: seq.0, idle_ms: core.limits().stream_idle_seconds.saturating_mul(1000) }))
 }
 

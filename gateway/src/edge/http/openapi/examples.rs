@@ -17,7 +17,10 @@ pub(super) fn request_of(operation: Operation) -> Option<Json> {
         "user.delete" => json!({"user": USER, "erase": true}),
         "profile.set" => json!({"nickname": "Lin", "bio": "Out walking"}),
         "conversation.list" => json!({"limit": 20}),
-        "message.send" => json!({"messages": [{"conversation": GROUP, "content": "Lunch at 12?"}]}),
+        "message.send" => json!({"messages": [
+            {"conversation": GROUP, "content": "Lunch at 12?"},
+            {"conversation": GROUP, "content": "A reply in the thread of message 7", "extras": {"thread": 7}},
+        ]}),
         "message.history" => json!({"conversation": GROUP, "newest_first": true, "limit": 50}),
         "message.search" => json!({"conversation": GROUP, "query": "lunch"}),
         "message.edit" => json!({"conversation": GROUP, "seq_id": 7, "content": "Lunch at 1?"}),

@@ -37,6 +37,8 @@ const PART_PAGED_RECALLS: u8 = 18;
 const PART_BEYOND_LIMIT: u8 = 19;
 /// The tag of the part that format level 10 adds.
 const PART_LAST_IMPORTED_KEY: u8 = 20;
+/// The tag of the part that format level 11 adds.
+const PART_THREAD_ROOTS: u8 = 21;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -145,6 +147,10 @@ impl StateRow for ConversationRow {
             out.u8(PART_LAST_IMPORTED_KEY);
             out.u64(self.last_imported_key());
         }
+        if let Some((first, last)) = self.thread_roots() {
+            out.u8(PART_THREAD_ROOTS);
+            [first, last].into_iter().for_each(|seq| out.u64(seq.0));
+        }
         out.u8(0);
     }
 
@@ -193,6 +199,9 @@ impl StateRow for ConversationRow {
                     0 => return f.expected("a key other than 0"),
                     key => self.optional_state_mut().last_imported_key = key,
                 },
+                PART_THREAD_ROOTS if self.has_version_2_fields() => {
+                    self.optional_state_mut().thread_roots = Some((SeqId(f.u64()?), SeqId(f.u64()?)));
+                }
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }
             before = part;

@@ -18,6 +18,7 @@ mod redaction;
 mod report;
 mod seq_page;
 mod shard;
+mod thread;
 pub(crate) mod value;
 
 pub(crate) use conversation::{put_message_lifetimes, read_lifetimes};

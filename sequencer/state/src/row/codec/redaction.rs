@@ -78,6 +78,10 @@ impl Format<Key> for RedactedRowKey {
     }
 
     fn min_level(self, key: &Key) -> Level {
-        if matches!(key, Key::Reports(_)) { Level::EIGHTH } else { Level::FIRST }
+        match key {
+            Key::Reports(_) => Level::EIGHTH,
+            Key::Thread(..) => Level::ELEVENTH,
+            _ => Level::FIRST,
+        }
     }
 }

@@ -37,6 +37,9 @@ pub struct ConversationRow {
 impl ConversationRow {
     /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
+        if self.thread_roots().is_some() {
+            return Level::ELEVENTH;
+        }
         if self.last_imported_key() != 0 {
             return Level::TENTH;
         }
@@ -51,6 +54,11 @@ impl ConversationRow {
             Some(upkeep) if upkeep.has_level_3_fields() => Level::THIRD,
             _ => Level::FIRST,
         }
+    }
+
+    /// See [`Upkeep::thread_roots`].
+    pub(crate) fn thread_roots(&self) -> Option<(SeqId, SeqId)> {
+        self.upkeep.as_ref()?.thread_roots
     }
 
     /// The range of the recalled messages that are stored in pages instead of this row.

@@ -1,5 +1,5 @@
-//! Optional state that few conversations need: trims, recalls, edited messages, retention, message lifetimes, import
-//! progress, drafts in 1:1 conversations, and data that a group stores for its former members.
+//! Optional state that few conversations need: trims, recalls, edited messages, threads, retention, message lifetimes,
+//! import progress, drafts in 1:1 conversations, and data that a group stores for its former members.
 //!
 //! Invariants: a removal never changes seq_ids or ordinals (the running message counts used for unread totals).
 //! Recalled messages are listed in ascending order, and all lie above the trim point (the "floor"). From format level 8,
@@ -50,6 +50,9 @@ pub struct Upkeep {
     /// The key of the newest record that a plain import has added, or 0. Only at format level 10 and above.
     #[doc(hidden)]
     pub last_imported_key: u64,
+    /// The lowest and highest seq_id among the roots of threads. Only at format level 11 and above.
+    #[doc(hidden)]
+    pub thread_roots: Option<(SeqId, SeqId)>,
 }
 
 /// Fields added in later format levels are left out of the hash while they are unset. Rows written at earlier levels
@@ -69,6 +72,7 @@ impl Hash for Upkeep {
             paged_recalls,
             beyond_limit,
             last_imported_key,
+            thread_roots,
         } = self;
         (floor, recalled, retention, import, changed, lifetimes, drafts).hash(hasher);
         if self.has_level_3_fields() {
@@ -79,6 +83,9 @@ impl Hash for Upkeep {
         }
         if *last_imported_key != 0 {
             last_imported_key.hash(hasher);
+        }
+        if thread_roots.is_some() {
+            thread_roots.hash(hasher);
         }
     }
 }
@@ -151,6 +158,12 @@ impl Upkeep {
         let from = self.recalled.partition_point(|each| each.ordinal <= above);
         let within = self.recalled[from..].iter().take_while(|each| each.ordinal <= upto);
         within.filter(|each| each.sender != user).count() as u64
+    }
+
+    /// Whether a message may be the root of a thread. If not, no row needs to be read to find its replies.
+    #[doc(hidden)]
+    pub fn may_have_replies(&self, seq: SeqId) -> bool {
+        self.thread_roots.is_some_and(|(first, last)| (first..=last).contains(&seq))
     }
 
     /// Whether all of these rarely needed conversation fields have their default values.

@@ -1,5 +1,5 @@
-//! Rows and record bodies that describe messages: their edits and reactions, recalls, and the notifications in a user's
-//! system log.
+//! Rows and record bodies that describe messages: their edits and reactions, recalls, threads, and the notifications in
+//! a user's system log.
 
 pub(super) mod body;
 pub(super) mod changes;
@@ -7,3 +7,4 @@ pub(super) mod key;
 pub(super) mod requests;
 pub(super) mod seq_page;
 pub(super) mod signal;
+pub(super) mod thread;

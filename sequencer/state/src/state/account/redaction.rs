@@ -105,6 +105,9 @@ pub fn redacted_rows(
                 rows.push((key, Row::Changes(changes)));
             }
         }
+        (_, Row::Thread(row)) => {
+            row.replies.retain(|reply| reply.sender != user || texts.iter().all(|upto| reply.index.0 > *upto));
+        }
         (_, Row::Media(row)) if row.owner == user => Arc::make_mut(&mut row.about).name.clear(),
         (_, Row::Reports(ReportRow::Report(report))) => Arc::make_mut(report).erase(|author, _| author == user),
         (_, Row::OutboxPage(effects)) => {

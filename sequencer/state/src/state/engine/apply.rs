@@ -16,7 +16,7 @@ use logstore::id::{
 };
 use logstore::{BodyPlace, RecordKind};
 
-use super::keys::keys_of_send;
+use super::keys::{keys_of_send, keys_of_thread};
 use super::prefetch_sends::SendPrefetcher;
 use crate::command::batch::{self, CommandView};
 use crate::row::{ConversationRow, Floor, Key, MergedSpan, OwnRow};
@@ -285,7 +285,12 @@ pub(crate) fn keys_of_entry(payload: &Bytes, touch: &mut impl FnMut(Key)) {
 
 fn keys_of_command(command: &CommandView<'_>, touch: &mut impl FnMut(Key)) {
     match command {
-        CommandView::Send(send) => keys_of_send(send.conversation(), send.sender(), touch),
+        CommandView::Send(send) => {
+            keys_of_send(send.conversation(), send.sender(), touch);
+            if send.kind().has_extras() {
+                keys_of_thread(send.conversation(), send.thread(), touch);
+            }
+        }
         CommandView::Other(command) => keys(command, &mut |key| {
             if key != Key::Shard {
                 touch(key);

@@ -5,6 +5,7 @@
 //! Their keys are reported anyway, so that each command's key list is complete.
 
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
+use skein_model::ThreadedExtras;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage};
@@ -20,6 +21,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
     match command {
         Command::Send(send) => {
             keys_of_send(send.conversation, send.sender, touch);
+            keys_of_thread(send.conversation, ThreadedExtras::root_of(send.kind, &send.body), touch);
         }
         Command::ClaimName { name, looks, .. } => touch(Key::Name(claimed(name, looks).to_owned())),
         Command::OpenSession { user, .. } | Command::RotateSession { user, .. } => keys_of_user(*user, &[], touch),
@@ -153,6 +155,13 @@ pub(in crate::state) fn keys_of_send(conversation: ConversationId, sender: UserI
     touch(Key::Conversation(conversation));
     if let Some(ConversationName::Group(_)) = conversation.name() {
         touch(Key::Member(conversation, sender));
+    }
+}
+
+/// Calls `touch` with the key that a message uses besides, if it is a reply to `root`.
+pub(in crate::state) fn keys_of_thread(conversation: ConversationId, root: Option<SeqId>, touch: &mut impl FnMut(Key)) {
+    if let Some(root) = root {
+        touch(Key::thread(conversation, root));
     }
 }
 
@@ -298,7 +307,10 @@ fn keys_of_import(step: &Import, touch: &mut impl FnMut(Key)) {
             let pages = seqs.chunk_by(|one, next| SeqPage::number_of(*one) == SeqPage::number_of(*next));
             pages.for_each(|page| touch(Key::seq_page(*conversation, *user, page[0])));
         }
-        Import::Record(record) => touch(Key::Conversation(record.conversation)),
+        Import::Record(record) => {
+            touch(Key::Conversation(record.conversation));
+            keys_of_thread(record.conversation, record.thread(), touch);
+        }
         Import::Report(report) => [ReportKey::Queue, report.latest_key()].map(Key::Reports).into_iter().for_each(touch),
     }
 }
@@ -328,7 +340,9 @@ fn keys_of_plain_record(record: &PlainRecord, touch: &mut impl FnMut(Key)) {
     let PlainRecord { conversation, sender, .. } = *record;
     touch(Key::Conversation(conversation));
     match &record.content {
-        PlainContent::Message { .. } => {}
+        PlainContent::Message { kind, body } => {
+            keys_of_thread(conversation, ThreadedExtras::root_of(*kind, body), touch)
+        }
         PlainContent::Reaction { to, .. } => {
             keys_of_edit_or_reaction(conversation, sender, *to, touch);
             touch(Key::Reactors(conversation, *to, ReactorsRow::part_of(sender)));

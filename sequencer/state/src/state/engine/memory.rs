@@ -161,6 +161,9 @@ impl ShardState {
                 (Key::SeqPage(conversation, user, page), Some(Row::SeqPage(row))) => {
                     self.tables.seq_pages.cache_if_room((conversation, user, page), row)
                 }
+                (Key::Thread(conversation, root, page), Some(Row::Thread(row))) => {
+                    self.tables.threads.cache_if_room((conversation, root, page), row)
+                }
                 _ => {}
             }
         }

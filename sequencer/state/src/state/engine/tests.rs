@@ -64,7 +64,9 @@ fn the_digest_keeps_its_value_wherever_the_rows_are() {
 
 #[test]
 fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
-    let rows = delta(&full_state()).into_iter().filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..))));
+    let rows = delta(&full_state())
+        .into_iter()
+        .filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..) | Key::Thread(..))));
     assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
 }
 
@@ -144,6 +146,8 @@ fn add_message_rows(state: &mut ShardState) {
     state.tables.reactors.insert((GROUP, seq, 7), ReactorsRow { reactors });
     state.tables.seq_pages.insert((GROUP, ANN, 2), SeqPage { since: LogIndex(4), offsets: vec![1, 300] });
     state.tables.requests.insert((GROUP, ANN), RequestsRow { requests: vec![(9, BodyHash(10))] });
+    let reply = ThreadReply { seq: SeqId(400), sender: ANN, index: LogIndex(7), time: NOW, sent_at: TimeMs(11) };
+    state.tables.threads.insert((GROUP, seq, 0), ThreadRow { page_ends: vec![SeqId(300)], replies: vec![reply] });
     state.unsealed_recalls.extend([(GROUP, SeqId(34)), (GROUP, seq)]);
     state.tables.media.insert(FILE, MediaRow { owner: ANN, until: NOW, pages: 4, ..MediaRow::default() });
     state.tables.media_pages.insert((FILE, 3), MediaPage { messages: vec![(GROUP, seq)] });

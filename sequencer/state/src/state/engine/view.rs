@@ -24,7 +24,7 @@ use super::tables::TableRow;
 use crate::row::{
     Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, ExternalIdRow, InboxRow, Key, MediaPage,
     MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey,
-    ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, UploadsRow, UserRow, UserShardsRow,
+    ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, ThreadRow, UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -288,6 +288,12 @@ impl<'a> StateView<'a> {
         page: u32,
     ) -> Option<&'a SeqPage> {
         self.get(&self.state.tables.seq_pages, &(conversation, user, page))
+    }
+
+    /// A page of the replies in a thread.
+    #[doc(hidden)]
+    pub fn thread_page(&self, conversation: ConversationId, root: SeqId, page: u32) -> Option<&'a ThreadRow> {
+        self.get(&self.state.tables.threads, &(conversation, root, page))
     }
 
     /// The users who reacted to a message are stored in several rows. Returns the row with the number `part`.

@@ -1,5 +1,6 @@
 //! Messages. `send` is the hot path; `changes` applies edits and reactions, and `removal` recalls, trims and erases.
 //!
+//! The `thread` module indexes replies.
 //! The `signal` module writes notifications to users' system logs. The `generated` module appends the records whose
 //! bodies the state machine produces, and the `body` module encodes and decodes those bodies.
 
@@ -12,3 +13,4 @@ mod requests;
 pub(super) mod send;
 pub(super) mod signal;
 mod stream;
+mod thread;

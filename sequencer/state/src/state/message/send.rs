@@ -3,6 +3,7 @@
 //! Invariants: deduplication comes before authorization, so a retry from a sender who has since been removed still gets
 //! the original message's seq_id. Only a message that passes every check is assigned a seq_id.
 
+use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 
 use crate::command::batch::SendView;
@@ -35,25 +36,59 @@ impl ShardState {
         out: &mut Applied,
     ) -> Result<Outcome, Refusal> {
         let key = message_key(send);
-        let MessageKey { conversation, sender, .. } = key;
-        self.check_shard_owns_conversation(conversation)?;
+        self.check_shard_owns_conversation(key.conversation)?;
         let known = self.dedup.find_hashed(keys.id, &key);
         #[cfg(feature = "plants")]
         let known = known.filter(|_| !logstore::plants::is_planted(logstore::plants::Plant::SkipDedup));
         if let Some((stored, body_hash)) = known {
-            self.check_not_hidden_by_import(conversation)?;
+            self.check_not_hidden_by_import(key.conversation)?;
             return if body_hash == send.body_hash() {
                 Ok(Outcome::Sent(stored))
             } else {
                 Err(Refusal::IdempotencyConflict)
             };
         }
+        // One comparison takes both kinds off the hot path: those with extras, and those that are no message.
+        if send.kind().0 >= RecordKind::EXTRAS {
+            return self.accept_unusual_message(send, keys, offset, out);
+        }
+        self.accept_message(send, keys, offset, out)
+    }
+
+    #[inline(never)]
+    fn accept_unusual_message(
+        &mut self,
+        send: &SendView<'_>,
+        keys: &SendKeys,
+        offset: u32,
+        out: &mut Applied,
+    ) -> Result<Outcome, Refusal> {
         // Check the record kind only after deduplication. A message that was refused before it reached the log is
         // marked with a kind that is not a regular message kind. Such a message may still be a retry of one that is
         // already stored, and deduplication must detect that first.
         if !send.kind().is_countable() {
             return Err(Refusal::Malformed);
         }
+        let root = send.thread();
+        root.map_or(Ok(()), |root| self.check_thread(send.conversation(), root))?;
+        let outcome = self.accept_message(send, keys, offset, out)?;
+        if let Some((root, appended)) = root.zip(out.records.last()) {
+            self.add_reply(root, &appended.head);
+        }
+        Ok(outcome)
+    }
+
+    /// Checks and appends a message that is not a retry.
+    #[inline(always)]
+    fn accept_message(
+        &mut self,
+        send: &SendView<'_>,
+        keys: &SendKeys,
+        offset: u32,
+        out: &mut Applied,
+    ) -> Result<Outcome, Refusal> {
+        let key = message_key(send);
+        let MessageKey { conversation, sender, .. } = key;
         self.dedup.admit(key.id, self.own.time, send.checked_upto())?;
         let is_system = self.acts_as_system(sender);
         let row = self

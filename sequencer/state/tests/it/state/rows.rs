@@ -74,6 +74,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         (any_id(), any::<u32>()).prop_map(|(media, page)| Key::MediaPage(MediaId(media), page)),
         any_report_key().prop_map(Key::Reports),
         (any_conversation_id(), any_user_id()).prop_map(|(conversation, user)| Key::Requests(conversation, user)),
+        (any_conversation_id(), any_id(), any::<u32>()).prop_map(|(id, root, page)| Key::Thread(id, SeqId(root), page)),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]
@@ -140,6 +141,9 @@ fn any_optional_conversation_state() -> impl Strategy<Value = Upkeep> {
                 paged_recalls: None,
                 beyond_limit: Default::default(),
                 last_imported_key: 0,
+                thread_roots: changed
+                    .filter(|[first, _]| first % 2 == 0)
+                    .map(|[first, last]| (SeqId(first), SeqId(last))),
                 former_inviters: former.1.into_iter().map(UserId).collect(),
                 drafts: drafts.into_iter().map(|(user, text)| (UserId(user), text.into())).collect(),
                 retention: retention.map(|[age_ms, records]| Retention { age_ms, records }),
