@@ -59,6 +59,7 @@ class Round:
         self.paged_recalls()
         self.plain_import()
         self.streams()
+        self.threads()
         self.requests_without_records()
         # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
         if self.number == 2:
@@ -451,6 +452,17 @@ class Round:
             self.skein.admin("shard", "seal", "--all")
         self.call("writer", "message.stream_finish", conversation=direct, seq_id=seq_id, text="a streamed answer")
         self.check_history("ann", direct)
+
+    def threads(self) -> None:
+        """Level 11. The thread has two pages, and its newest reply is recalled."""
+        group = self.group("Threaded", "ben")
+        root = self.send("ann", group, "a root")
+        self.send_many("ben", group, "a reply", 260, extras={"thread": root})
+        recalled = self.send("ann", group, "a recalled reply", extras={"thread": root})
+        self.call("ann", "message.recall", conversation=group, seq_id=recalled)
+        for newest_first in [False, True]:
+            page: Json = {"conversation": group, "thread": root, "limit": 10, "newest_first": newest_first}
+            self.check("ben", "message.history", page)
 
     def requests_without_records(self) -> None:
         """Level 11. The check retries an addition that changed nothing, after the member was removed."""

@@ -62,6 +62,7 @@ mod search;
 mod split;
 mod standalone_gateways;
 mod streams;
+mod threads;
 mod top_up;
 mod torture;
 mod torture_plants;

@@ -163,6 +163,22 @@ fn a_node_of_level_11_keeps_imported_changes_mutes_and_held_copies() {
     }
 }
 
+/// This fixture has only `threads` of each round. The first round is sealed, and its root's sender is erased. The second
+/// is not sealed.
+#[test]
+fn a_node_of_level_11_keeps_its_threads() {
+    let (fixture, mut env) = (unpack("v11-threads", "node"), unstarted_node());
+    env.data_at(&fixture.path().join("data"));
+    env.admin(&["log", "verify", "--deep"]);
+    env.start();
+    let checks = json_lines(&std::fs::read_to_string(fixture.path().join("answers.jsonl")).unwrap());
+    assert_eq!(checks.len(), 4);
+    assert_exports(&env, &fixture.path().join("data.jsonl"));
+    for node in [env.imported(&fixture.path().join("data.jsonl"), 3), env] {
+        assert_responses(&node, &checks);
+    }
+}
+
 fn assert_split_fixture_opens(name: &str) {
     let fixture = unpack(name, "placed");
     let mut cluster = start_fixture_with(fixture.path(), &["-n", "4", "--replicas", "3", "--plain"]);

@@ -21,6 +21,7 @@ use sequencer::state::{
 use sequencer::store::Row;
 
 use super::left_out::drop_friendship;
+use super::threads::ThreadPages;
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
 use crate::data::jsonl::removed::strip_erased_user_content;
@@ -31,22 +32,28 @@ use crate::data::jsonl::verify::VerifiedExportSummary;
 /// For each user, the time up to which their messages were erased.
 pub type Erased = BTreeMap<UserId, TimeMs>;
 
-/// Adds the records to `content`, without the bodies of erased messages.
+/// Adds the records to `content`, without the bodies of erased messages. Returns their threads.
 pub fn records(
     input: impl BufRead,
     verified: &VerifiedExportSummary,
     erased: &Erased,
     content: &mut Content<'_>,
-) -> anyhow::Result<()> {
-    let mut lines = Lines::new(input);
+) -> anyhow::Result<ThreadPages> {
+    let (mut lines, mut threads) = (Lines::new(input), ThreadPages::default());
     loop {
         match lines.next_line()?.context("the input was truncated after it was verified")? {
             Line::Record(record) => {
                 let sealed = record.sealed(CONTENT_INDEX).map_err(|what| lines.bad(what.into()))?;
-                content.item(Item::Record(without_erased(sealed, erased)))?;
+                let sealed = without_erased(sealed, erased);
+                if verified.thread_roots.contains_key(&sealed.conversation) {
+                    threads.add(&sealed);
+                }
+                content.item(Item::Record(sealed))?;
             }
             Line::Trimmed(range) => content.item(Item::Trimmed(range.sealed(CONTENT_INDEX)))?,
-            Line::End(_) if lines.hash_of_previous_lines().to_hex().as_str() == verified.end.blake3 => return Ok(()),
+            Line::End(_) if lines.hash_of_previous_lines().to_hex().as_str() == verified.end.blake3 => {
+                return Ok(threads);
+            }
             Line::End(_) => bail!("the input has changed since it was verified"),
             _ => {}
         }

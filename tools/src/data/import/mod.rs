@@ -10,7 +10,7 @@
 //!
 //! - Nothing is created until the whole input is verified.
 //! - After an interrupted import, no node starts on the directory, and the next import clears it.
-//! - Memory use depends on the number of accounts and conversations, not of records.
+//! - Memory use depends on the number of accounts, conversations and replies in threads, not of other records.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
@@ -45,6 +45,7 @@ mod merge;
 mod plain;
 mod server_limits;
 mod source;
+mod threads;
 
 /// Size of the initial journal files. A node creates larger ones when it needs them.
 const JOURNAL_FILE_BYTES: u64 = 4 << 20;
@@ -255,9 +256,10 @@ fn create_data_dir(
     let progress = Progress::begin("imported", input.metadata()?.len());
     let planted = founding::found(&disk, &new, |content| -> anyhow::Result<()> {
         input.rewind()?;
-        fill::records(progress_reader(input, &progress), verified, erased, content)?;
+        let threads = fill::records(progress_reader(input, &progress), verified, erased, content)?;
         erased.iter().for_each(|(user, asked)| content.note_erased(*user, *asked));
-        fill::rows(input, verified, erased, content)
+        fill::rows(input, verified, erased, content)?;
+        threads.write(content)
     })?;
     create_journal(&disk, node, &planted)?;
     let identity = gateway::data_dir::Identity {

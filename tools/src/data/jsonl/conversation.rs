@@ -77,6 +77,9 @@ pub struct Keep {
     /// The first and last seq_id between which `paged` lines list further recalled messages.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub paged_recalls: Option<(u64, u64)>,
+    /// The seq_ids of the first and the last root of a thread.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub thread_roots: Option<(u64, u64)>,
 }
 
 /// How long records are kept. If both fields are 0, they are kept forever.
@@ -177,6 +180,7 @@ impl Keep {
             paged_recalls,
             beyond_limit: _,
             last_imported_key: _,
+            thread_roots,
         } = row;
         let Floor { before, ordinal, time, trimmed_at: _ } = floor;
         Some(Keep {
@@ -191,6 +195,7 @@ impl Keep {
             first_name: first_name.clone(),
             former_inviters: former_inviters.iter().map(|user| Number(user.0)).collect(),
             paged_recalls: paged_recalls.map(range_of_row),
+            thread_roots: thread_roots.map(|(first, last)| (first.0, last.0)),
         })
     }
 
@@ -215,6 +220,7 @@ impl Keep {
             paged_recalls: self.paged_recalls.map(|range| range_to_row(range, changed_at)),
             beyond_limit: DailyCount::default(),
             last_imported_key: 0,
+            thread_roots: self.thread_roots.map(|(first, last)| (SeqId(first), SeqId(last))),
         }
     }
 

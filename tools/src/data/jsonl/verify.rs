@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
+use std::ops::RangeInclusive;
 
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
@@ -13,6 +14,7 @@ use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
 use sequencer::state::{Ban, ExternalIdRow, InGroup, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep};
 use skein_input::foreign_hash::{check_foreign_hash, is_foreign_hash};
+use skein_model::ThreadedExtras;
 
 use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
@@ -46,6 +48,8 @@ pub struct VerifiedExportSummary {
     pub last_user: UserId,
     /// Number of current members of each group.
     pub members: HashMap<ConversationId, u32>,
+    /// The conversations that have threads, each with the range of their roots.
+    pub thread_roots: HashMap<ConversationId, RangeInclusive<u64>>,
     /// The rows that the accounts' external ids need in the table of names.
     pub external_id_keys: BTreeMap<String, NameRow>,
     /// Whether an account has a bcrypt or PBKDF2 hash.
@@ -120,6 +124,7 @@ struct Verifier {
     last_name: Option<String>,
     last_relation: Option<(u64, u64)>,
     heads: HashMap<ConversationId, ConversationSummary>,
+    thread_roots: HashMap<ConversationId, RangeInclusive<u64>>,
     /// `with_records` is the number of conversations that have records. `completed` is how many of those have been read
     /// to their last record.
     with_records: u64,
@@ -314,6 +319,10 @@ impl Verifier {
                 let listed = keep.recalled.iter().map(|(seq, ..)| *seq).collect();
                 self.paged.declare(SeqPage::RECALLS, range, listed, line.last_seq)?;
             }
+            if let Some((first, last)) = keep.thread_roots {
+                check_condition(0 < first && first <= last && last < line.last_seq, || "invalid thread_roots".into())?;
+                self.thread_roots.insert(id, first..=last);
+            }
             self.update_latest_time(keep.time_ms);
         }
         if let Some(settings) = &line.settings {
@@ -444,6 +453,17 @@ impl Verifier {
         check_condition(sealed.body.len() <= BODY_BYTES_MAX, || {
             format!("the record has a body of more than {BODY_BYTES_MAX} bytes")
         })?;
+        // In a conversation without threads, an earlier release may have stored the field without knowing it.
+        if let Some(roots) = self.thread_roots.get(&id)
+            && let Some(root) = sealed.body.kept().and_then(|body| ThreadedExtras::root_of(kind, body))
+        {
+            check_condition(root.0 < record.seq, || {
+                format!("the root of the thread, {root}, is not an earlier record")
+            })?;
+            check_condition(roots.contains(&root.0), || {
+                format!("the root of the thread, {root}, is not in thread_roots")
+            })?;
+        }
         // The sender's account is not required for a group edit, because it may be a join request from a user who never
         // became a member.
         if record.sender.0 != 0 && kind != RecordKind::GROUP_EDITED {
@@ -544,6 +564,7 @@ impl Verifier {
             last_record: ServerMsgId(self.last_record),
             last_user: UserId(self.last_account),
             members: groups.map(|(id, head)| (id, head.members)).collect(),
+            thread_roots: self.thread_roots,
             external_id_keys: self.external_id_keys,
             has_foreign_hashes: self.has_foreign_hashes,
             accounts: self.accounts,

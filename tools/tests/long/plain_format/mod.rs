@@ -10,6 +10,7 @@ mod meaning;
 mod problems;
 mod slack;
 mod spellings;
+mod threads;
 
 /// Imports `input` from standard input, in the node's own directory.
 fn import(node: &TestNode, input: impl AsRef<[u8]>, args: &[&str]) -> CommandOutput {
@@ -35,6 +36,14 @@ fn messages(node: &TestNode, user: &str, group: &str) -> Vec<Value> {
     let mut records = run_as(node, user, &["history", "--group", group["conversation"].as_str().unwrap()]);
     records.retain(|record| record["kind"] == "text" || record["media"].is_array());
     records
+}
+
+/// Returns the texts of the replies to a group's first message.
+fn first_thread(node: &TestNode, user: &str, group: &str) -> Vec<Value> {
+    let root = messages(node, user, group).remove(0);
+    let request = serde_json::json!({"conversation": root["conversation"], "thread": root["seq_id"]});
+    let page = crate::backend_api::call(&node.http, node.mint(user).trim(), None, "message.history", request);
+    page["records"].as_array().unwrap().iter().map(|reply| reply["content"].clone()).collect()
 }
 
 fn column<'a>(rows: &'a [Value], field: &str) -> Vec<&'a str> {

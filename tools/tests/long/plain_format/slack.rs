@@ -5,7 +5,7 @@ use std::io::Write;
 use serde_json::{Value, json};
 use zip::write::SimpleFileOptions;
 
-use super::{column, messages, run_as};
+use super::{column, first_thread, messages, run_as};
 use crate::support::test_node::{CommandOutput, TestNode};
 
 fn import_zip(node: &TestNode, entries: &[(String, Vec<u8>)]) -> CommandOutput {
@@ -77,6 +77,7 @@ fn an_export_is_imported_and_a_later_one_tops_it_up() {
     let texts = ["@ben see #birds & https://example.org/?a=1&b=2 🦆 `:duck:`", "swans"];
     let all = messages(&node, "ben", "birds");
     assert_eq!(column(&all, "text"), texts);
+    assert_eq!(first_thread(&node, "ben", "birds"), ["swans"]);
     // This is "notes\n[file: b.txt]".
     assert_eq!(
         (&all[1]["preview"], &all[1]["content_base64"]),

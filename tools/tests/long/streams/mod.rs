@@ -3,4 +3,4 @@
 mod endings;
 mod faults;
 mod pieces;
-mod support;
+pub mod support;

@@ -124,6 +124,7 @@ pub fn check_format_level(verified: &VerifiedExportSummary, level: Level) -> Res
         () if level < Level::TENTH && verified.inventory.has_plain_records => {
             "the records of a plain import need format level 10"
         }
+        () if level < Level::ELEVENTH && !verified.thread_roots.is_empty() => "threads need format level 11",
         () => return Ok(()),
     };
     Err(Failure::Refused(anyhow::anyhow!("nothing was changed: {needs}; run `skein cluster upgrade`")))

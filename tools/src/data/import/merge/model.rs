@@ -98,6 +98,8 @@ pub struct Message {
     pub text: String,
     /// A message of this run or of an earlier one.
     pub reply_to: Option<MessageKey>,
+    /// The root of its thread, or another reply in it. A message of this run or of an earlier one.
+    pub thread: Option<MessageKey>,
     pub files: Vec<Attachment>,
     /// Whether it was deleted in the old system.
     pub is_deleted: bool,

@@ -82,6 +82,7 @@ pub struct Message {
     pub index: Option<i64>,
     pub text: String,
     pub reply_to: Option<String>,
+    pub thread: Option<String>,
     pub files: Vec<Attachment>,
     pub is_deleted: bool,
 }
@@ -133,15 +134,19 @@ impl Parser<'_> {
         };
         // The files of a deleted message may be gone.
         let files = if is_deleted { self.without_files() } else { self.files() };
+        let text = self.message_text(!files.is_empty() || is_deleted);
+        let own_id = self.fields.optional(&["id", "message_id"], id);
         Entry::Message(Message {
             conversation,
             sender,
             recipient,
-            text: self.message_text(!files.is_empty() || is_deleted),
-            id: self.fields.optional(&["id", "message_id"], id),
+            text,
             time: self.fields.moment(&["sent_at", "created_at", "timestamp", "time"]),
             index: self.fields.optional(&["index"], integer),
             reply_to: self.fields.optional(&["reply_to", "reply_to_id"], id),
+            // In many systems, a root names itself.
+            thread: self.fields.optional(&["thread", "thread_id"], id).filter(|root| Some(root) != own_id.as_ref()),
+            id: own_id,
             files,
             is_deleted,
         })

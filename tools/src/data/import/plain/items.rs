@@ -59,7 +59,7 @@ const MEMBERSHIP_CHANGES: &str = "
 
 const ROSTER: &str = "SELECT user, max(left_at IS NULL) FROM members WHERE conversation = ? GROUP BY user";
 
-const MESSAGES: &str = "SELECT line, sender, time, id, occurrence, text, reply_to, is_deleted FROM messages WHERE conversation = ? ORDER BY rowid";
+const MESSAGES: &str = "SELECT line, sender, time, id, occurrence, text, reply_to, is_deleted, thread FROM messages WHERE conversation = ? ORDER BY rowid";
 
 const FILES: &str =
     "SELECT path, name, mime FROM files WHERE conversation = ? AND message = ? AND occurrence = ? ORDER BY rowid";
@@ -161,11 +161,12 @@ impl<'a> Events<'a> {
                 sink(change?.1)?;
             }
             let files = self.files.query_map(params![id, message, occurrence], attachment)?.collect::<Result<_>>()?;
-            let reply_to = row.get::<_, Option<String>>(6)?.map(|quoted| ids.key(id, &quoted, 0));
+            let key_of = |other: Option<String>| other.map(|other| ids.key(id, &other, 0));
             let content = Message {
                 key: ids.key(id, &message, occurrence),
                 text: row.get(5)?,
-                reply_to,
+                reply_to: key_of(row.get(6)?),
+                thread: key_of(row.get(8)?),
                 files,
                 is_deleted: row.get(7)?,
             };

@@ -22,6 +22,7 @@ pub fn resolve(db: &Connection) -> Result<()> {
         fill_sort_keys,
         sort_messages,
         resolve_repeated_messages,
+        check_threads,
         resolve_repeated_definitions,
         resolve_references,
         check_files,
@@ -41,6 +42,7 @@ pub fn resolve(db: &Connection) -> Result<()> {
 pub fn warn_about_unknown_messages(db: &Connection) -> Result<()> {
     let references = [
         ("messages", "reply_to", "AND m.rowid < r.rowid", "quote"),
+        ("messages", "thread", "", "thread"),
         ("reactions", "message", "", "reaction"),
         ("reads", "message", "", "read position"),
     ];
@@ -85,22 +87,24 @@ fn fill_sort_keys(db: &Connection) -> Result<()> {
     )
 }
 
-/// Sorts by index, time and line. A reply above a message of the same time that it quotes moves just below it.
+/// Sorts by index, time and line. A reply above a message of the same time that it answers moves just below it.
 fn sort_messages(db: &Connection) -> Result<()> {
     db.execute_batch(
-        "CREATE INDEX replies ON unsorted (conversation, reply_to) WHERE reply_to NOT NULL;
+        "CREATE INDEX replies ON unsorted (conversation, ifnull(reply_to, thread))
+         WHERE ifnull(reply_to, thread) NOT NULL;
          CREATE TABLE ties AS SELECT r.rowid AS reply, min(q.rowid) AS quoted FROM unsorted q CROSS JOIN unsorted r
-         ON r.conversation = q.conversation AND r.reply_to = q.id AND r.sort_time IS q.sort_time GROUP BY 1;
+         ON r.conversation = q.conversation AND ifnull(r.reply_to, r.thread) = q.id AND r.sort_time IS q.sort_time
+         GROUP BY 1;
          CREATE INDEX ties_by_quoted ON ties (quoted);
 
          CREATE TABLE places (row INTEGER PRIMARY KEY, place, depth);
-         WITH RECURSIVE thread (row, place, depth) AS (
+         WITH RECURSIVE chain (row, place, depth) AS (
              SELECT DISTINCT quoted, quoted, 0 FROM ties WHERE quoted NOT IN (SELECT reply FROM ties)
-             UNION ALL SELECT reply, max(reply, place), depth + 1 FROM thread CROSS JOIN ties ON quoted = row
-         ) INSERT INTO places SELECT * FROM thread;
+             UNION ALL SELECT reply, max(reply, place), depth + 1 FROM chain CROSS JOIN ties ON quoted = row
+         ) INSERT INTO places SELECT * FROM chain;
 
          INSERT INTO messages
-         SELECT line, conversation, id, has_id, sender, recipient, time, reply_to, text, u.rowid, 0, is_deleted
+         SELECT line, conversation, id, has_id, sender, recipient, time, reply_to, text, u.rowid, 0, is_deleted, thread
          FROM unsorted u LEFT JOIN places ON row = u.rowid
          ORDER BY conversation, position, sort_time, tiebreak NULLS LAST, ifnull(place, u.rowid), depth, u.rowid;
 
@@ -129,12 +133,22 @@ fn resolve_repeated_messages(db: &Connection) -> Result<()> {
         "messages",
         "SELECT row, 'an earlier line has a different message with the id ' || json_quote(m.id)
          FROM repeats r CROSS JOIN messages m ON m.rowid = row CROSS JOIN messages o ON o.rowid = original
-         WHERE r.has_id AND (m.sender, m.time, m.text, m.reply_to, m.is_deleted)
-             IS NOT (o.sender, o.time, o.text, o.reply_to, o.is_deleted)",
+         WHERE r.has_id AND (m.sender, m.time, m.text, m.reply_to, m.thread, m.is_deleted)
+             IS NOT (o.sender, o.time, o.text, o.reply_to, o.thread, o.is_deleted)",
     )?;
     db.execute_batch(
         "DELETE FROM files WHERE owner IN (SELECT serial FROM repeats WHERE row IN (SELECT row FROM refused));
          DELETE FROM messages WHERE rowid IN (SELECT row FROM repeats WHERE has_id AND number > 0);",
+    )
+}
+
+fn check_threads(db: &Connection) -> Result<()> {
+    refuse(
+        db,
+        "messages",
+        "SELECT r.rowid, 'thread: the root ' || json_quote(r.thread) || ' is not earlier than this message'
+         FROM messages r CROSS JOIN messages m ON m.id = r.thread AND m.conversation = r.conversation
+         WHERE r.thread NOT NULL AND m.rowid > r.rowid",
     )
 }
 

@@ -16,12 +16,13 @@ CREATE TABLE reads (line, conversation, message, user, time);
 CREATE TABLE files (line, conversation, message, path, name, mime, owner, occurrence);
 -- Without `has_id`, `id` is a hash of the content. `sort_time` is in nanoseconds, and `tiebreak` orders equal ones.
 CREATE TABLE unsorted (
-    line, conversation, id, has_id, sender, recipient, time, reply_to, text, position, sort_time, tiebreak, is_deleted
+    line, conversation, id, has_id, sender, recipient, time, reply_to, text, position, sort_time, tiebreak, is_deleted,
+    thread
 );
 
 -- The messages, by conversation and in their final order. `occurrence` tells apart equal messages without ids.
 CREATE TABLE messages (
-    line, conversation, id, has_id, sender, recipient, time, reply_to, text, serial, occurrence, is_deleted
+    line, conversation, id, has_id, sender, recipient, time, reply_to, text, serial, occurrence, is_deleted, thread
 );
 -- The users that any line of a conversation names, with the time of their first message.
 CREATE TABLE participants (line, conversation, user, is_listed, is_sender, first_time);

@@ -189,7 +189,8 @@ impl Tables<'_> {
     }
 
     fn add_message(&mut self, line: u64, message: &Message) -> rusqlite::Result<()> {
-        let Message { conversation, id, sender, recipient, time, index, text, reply_to, files, is_deleted } = message;
+        let Message { conversation, id, sender, recipient, time, index, text, reply_to, thread, files, is_deleted } =
+            message;
         let (time, exact) = (time.map(Moment::ms), time.map(|time| time.nanos));
         let tiebreak = time.and(index.or_else(|| id.as_ref()?.parse().ok()));
         let (has_id, id) = (id.is_some(), id.clone().unwrap_or_else(|| super::key::id_from_content(message)));
@@ -206,7 +207,8 @@ impl Tables<'_> {
             index,
             exact,
             tiebreak,
-            is_deleted
+            is_deleted,
+            thread
         ];
         self.insert("unsorted", row)?;
         self.add_files(line, Some(conversation), &id, Some(self.db.last_insert_rowid()), files)

@@ -16,6 +16,7 @@ use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationName, SeqId, TimeMs, UserId};
 use prost::Message as _;
 use sequencer::{Level, PlainContent, PlainRecord, PlainStep};
+use skein_model::ThreadedExtras;
 
 use super::facts::DELETED;
 use super::model::{Action, Attachment, Message, MessageKey, ReadUpto, Shape};
@@ -27,6 +28,7 @@ mod changes;
 /// Maximum size of a message's body, so that its step fits in a request.
 const BODY_BYTES_MAX: usize = IMPORT_BYTES_MAX - 128;
 const TRIMMED: &str = "it is not newer than the records that have been trimmed from the conversation";
+const THREAD: &str = "the thread of a reply";
 
 /// The next steps for a conversation.
 #[derive(Default)]
@@ -118,7 +120,24 @@ struct Target<'a> {
     sender: UserId,
     /// The text of a planned message. The server quotes a stored one itself.
     planned_text: Option<&'a str>,
+    /// The root of a planned reply. The server finds that of a stored one itself.
+    planned_root: Option<SeqId>,
     is_removed: bool,
+}
+
+/// The records that a message refers to.
+struct References<'a> {
+    quoted: Option<Target<'a>>,
+    root: Option<Target<'a>>,
+    /// A reference that cannot be kept.
+    without: Option<Omission>,
+}
+
+impl Target<'_> {
+    /// The thread of a reply to this message.
+    fn thread(self) -> SeqId {
+        self.planned_root.unwrap_or(self.seq)
+    }
 }
 
 impl<'a> Planner<'a> {
@@ -192,17 +211,32 @@ impl<'a> Planner<'a> {
         if media.len() < message.files.len() {
             return Ok(Verdict::Upload);
         }
-        let quoted = message.reply_to.map(|to| self.target(to)).transpose()?.flatten();
-        let (kind, body) = message_body(message, media, quoted);
+        let references = self.references_of(message)?;
+        let (kind, body) = message_body(message, media, &references);
         if body.len() > BODY_BYTES_MAX {
             return Ok(Verdict::LeaveOut("the message is too long"));
         }
-        self.append(key, account.user, time, quoted, PlainContent::Message { kind, body });
-        self.remember(key, account.user, &message.text);
-        Ok(Verdict::Add {
-            step: self.plan.steps.len() - 1,
-            without: message.reply_to.filter(|_| quoted.is_none()).map(|_| ("the quote of a reply", NO_SUCH_MESSAGE)),
-        })
+        let References { quoted, root, without } = references;
+        let planned = quoted.into_iter().chain(root).find(|target| target.planned_text.is_some());
+        self.append(key, account.user, time, planned, PlainContent::Message { kind, body });
+        self.remember(key, account.user, &message.text, root.map(Target::thread));
+        Ok(Verdict::Add { step: self.plan.steps.len() - 1, without })
+    }
+
+    /// Finds the messages that a new one refers to. A cluster without threads gets a quote instead of a root.
+    fn references_of(&self, message: &Message) -> Result<References<'a>> {
+        let find = |key: Option<MessageKey>| key.map_or(Ok(None), |key| self.target(key));
+        let (quoted, root) = (find(message.reply_to)?, find(message.thread)?);
+        if root.is_some() && self.level < Level::ELEVENTH {
+            let without = Some((THREAD, "it needs format level 11, so the reply is a quote"));
+            return Ok(References { quoted: quoted.or(root), root: None, without });
+        }
+        let without = match () {
+            () if message.thread.is_some() && root.is_none() => Some((THREAD, "its root has not been imported")),
+            () if message.reply_to.is_some() && quoted.is_none() => Some(("the quote of a reply", NO_SUCH_MESSAGE)),
+            () => None,
+        };
+        Ok(References { quoted, root, without })
     }
 
     fn react(&mut self, account: Account, time: Option<TimeMs>, to: MessageKey, text: &str) -> Result<Verdict> {
@@ -223,7 +257,7 @@ impl<'a> Planner<'a> {
             Some(target),
             PlainContent::Reaction { to: target.seq, text: text.into() },
         );
-        self.remember(key, account.user, "");
+        self.remember(key, account.user, "", None);
         Ok(self.added_by_last_step())
     }
 
@@ -380,7 +414,13 @@ impl<'a> Planner<'a> {
             return Ok(Some(*planned));
         }
         let found = self.scratch.record(self.timeline.number, key)?;
-        Ok(found.map(|Stored { seq, sender, is_removed, .. }| Target { seq, sender, planned_text: None, is_removed }))
+        Ok(found.map(|Stored { seq, sender, is_removed, .. }| Target {
+            seq,
+            sender,
+            planned_text: None,
+            planned_root: None,
+            is_removed,
+        }))
     }
 
     fn append(
@@ -399,8 +439,11 @@ impl<'a> Planner<'a> {
     }
 
     /// Makes the record that was just planned a possible target.
-    fn remember(&mut self, key: u64, sender: UserId, text: &'a str) {
-        self.planned.insert(key, Target { seq: self.last.1, sender, planned_text: Some(text), is_removed: false });
+    fn remember(&mut self, key: u64, sender: UserId, text: &'a str, planned_root: Option<SeqId>) {
+        self.planned.insert(
+            key,
+            Target { seq: self.last.1, sender, planned_text: Some(text), planned_root, is_removed: false },
+        );
     }
 
     fn added_by_last_step(&self) -> Verdict {
@@ -408,7 +451,11 @@ impl<'a> Planner<'a> {
     }
 }
 
-fn message_body(message: &Message, media: &[u64], quoted: Option<Target<'_>>) -> (RecordKind, Bytes) {
+fn message_body(
+    message: &Message,
+    media: &[u64],
+    References { quoted, root, .. }: &References<'_>,
+) -> (RecordKind, Bytes) {
     let quote = |quoted: Target<'_>| Quote {
         seq_id: quoted.seq.0,
         sender: quoted.sender.0,
@@ -416,8 +463,10 @@ fn message_body(message: &Message, media: &[u64], quoted: Option<Target<'_>>) ->
     };
     let kind = kind_of(&message.files);
     let preview = if kind == RecordKind::FILE { message.files[0].name.clone() } else { String::new() };
-    let extras = Extras { preview, reply_to: quoted.map(quote), media: media.to_vec(), ..Extras::default() };
-    match extras.is_empty() {
+    let reply_to = quoted.map(quote).or_else(|| root.map(|root| extras::quote_of_root(root.seq, root.sender)));
+    let extras = Extras { preview, reply_to, media: media.to_vec(), ..Extras::default() };
+    let extras = ThreadedExtras::new(extras, root.map_or(SeqId(0), Target::thread));
+    match extras.encoded_len() == 0 {
         true => (kind, Bytes::copy_from_slice(message.text.as_bytes())),
         false => (kind.with_extras(), extras::join(&extras.encode_to_vec(), message.text.as_bytes())),
     }

@@ -237,7 +237,6 @@ impl Reader<'_> {
         let recipient = peer.or(sender.as_ref()).filter(|_| is_direct).map(String::as_str);
         let (conversation, id) = (("conversation", Some(channel.id.as_str())), message.ts.as_deref());
         let text = self.text_with_files(line, &message, conversation.1)?;
-        let reply_to = ("reply_to", message.thread_ts.as_deref().filter(|root| Some(*root) != id));
         self.add(
             line,
             [
@@ -247,7 +246,7 @@ impl Reader<'_> {
                 ("recipient", recipient),
                 ("sent_at", id),
                 ("text", Some(&text)),
-                reply_to,
+                ("thread", message.thread_ts.as_deref()),
             ],
         )?;
         for reaction in &message.reactions {
