@@ -68,7 +68,7 @@ pub use account::skeleton::confusable_skeletons as looks_of;
 pub use account::skeleton::{NameMatch, confusable_skeletons, is_same_name, name_keys};
 pub use account::{Accounts, Named, SessionGrant};
 #[doc(hidden)]
-pub use account::{refresh::RefreshToken, sessions::SessionCheck};
+pub use account::{account_deleted_error, is_account_deleted, refresh::RefreshToken, sessions::SessionCheck};
 pub use audit::{Audit, StoredAuditEntry};
 pub use backend::{Backend, BroadcastStatus, GroupSummary, UserPage, UserSummary, is_service_key};
 pub use bot::{BotView, Bots, KeyGrant, is_api_key};
@@ -184,6 +184,7 @@ impl Services {
         });
         serve_queries(&core);
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
+        tokio::spawn(group::run_bot_recovery(Arc::downgrade(&core)));
         tokio::spawn(crate::place_index::build_place_index(Arc::downgrade(&core.sequencer)));
         let opens = Arc::new(OpenDirectCache::new());
         let media = Arc::new(Media::new(Arc::clone(&core)));
