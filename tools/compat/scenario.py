@@ -468,7 +468,8 @@ class Round:
         """Level 11. The thread has two pages, and its newest reply is recalled."""
         group = self.group("Threaded", "ben")
         root = self.send("ann", group, "a root")
-        self.send_many("ben", group, "a reply", 260, extras={"thread": root})
+        for _ in range(2):
+            self.send_many("ben", group, "a reply", 130, extras={"thread": root})
         recalled = self.send("ann", group, "a recalled reply", extras={"thread": root})
         self.call("ann", "message.recall", conversation=group, seq_id=recalled)
         for newest_first in [False, True]:
