@@ -278,15 +278,16 @@ async fn every_message_kind_is_preserved_in_history_lists_and_notifications() {
 async fn those_who_wrote_in_a_thread_are_notified_of_its_replies_as_of_a_mention() {
     let world = World::with_threads().await;
     let [ann, ben, cam, dan, eve] = world.users(["ann", "ben", "cam", "dan", "eve"]).await;
+    let limits = Limits { push_group_members: 3, ..Limits::default() };
+    let mut woken = world.start_mock_pushes(limits, NO_STARTUP_DELAY, Vec::new());
     let group = world.group(ann, &[ben, cam, dan, eve]).await;
     let muted = NewMarks { muted_until: Some(TimeMs(u64::MAX)), ..NewMarks::default() };
     world.services.conversations.mark(ben, group, muted).await.unwrap();
     let root = world.say(ann, group, "root").await;
     world.reply_in(ben, group, root).await;
     let recalled = world.reply_in(cam, group, root).await;
-    let last = world.services.removals.recall(cam, group, recalled, id_now()).await.unwrap();
-    let limits = Limits { push_group_members: 3, ..Limits::default() };
-    let mut woken = world.start_mock_pushes(limits, NO_STARTUP_DELAY, Vec::new());
+    world.services.removals.recall(cam, group, recalled, id_now()).await.unwrap();
+    let last = world.say(eve, group, "outside the thread").await;
     world.wait_for_notifications(group, last).await;
     for user in [ann, ben, cam, dan, eve] {
         world.register_phone(user).await;

@@ -108,9 +108,9 @@ operations! {
             handler account::external;
         /// Sends messages, and responds once they are stored.
         Send = 20, "message.send", Send => SendReply, User, Once,
-            refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany IdempotencyConflict
-                ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
-                Declined Unchecked PredecessorFailed RateLimited BadRange,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange
+                IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode
+                NoSuchMedia NotUploaded Declined Unchecked PredecessorFailed RateLimited,
             limits batch_messages[Send.messages] text_bytes[Outgoing.content] extras_bytes
                 preview_bytes[Extras.preview Quote.preview] message_mentions[Extras.mentions]
                 message_media[Extras.media] message_extra_bytes[Extras.extra] media_messages conversation_messages
@@ -170,9 +170,9 @@ operations! {
         /// Starts a text message whose content follows in pieces. Only a bot, or a backend that acts as a user, may
         /// write a stream. See `docs/protocol/streams.md`.
         OpenStream = 370, "message.stream_open", OpenStream => OpenedStream, User, Repeats,
-            refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany IdempotencyConflict
-                ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
-                Declined Unchecked RateLimited BadRange,
+            refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany BadRange
+                IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode
+                NoSuchMedia NotUploaded Declined Unchecked RateLimited,
             limits shard_streams writer_streams extras_bytes preview_bytes message_mentions message_media
                 message_extra_bytes media_messages conversation_messages shard_effects thread_replies,
             handler message::stream::open;
