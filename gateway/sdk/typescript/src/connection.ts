@@ -32,6 +32,8 @@ export class Connection {
   readonly closed: Promise<SkeinError>;
   /** The server's frame limit. A larger request is refused here, because the server would close the connection. */
   frameBytesMax = 16 << 10;
+  /** The capabilities that the server has confirmed in `hello`. */
+  capabilities: string[] = [];
   onPush: (push: Push) => void = () => undefined;
   /** How long nothing may arrive on the open socket while a request waits. */
   silenceMsMax: number;

@@ -12,7 +12,7 @@ export { type ListOptions, type ListedGateway, listGateways } from "./ipconf.js"
 export type { Operation, Reply, Request } from "./operations.js";
 export type { CancelSignal } from "./platform/cancel.js";
 export type { HttpRequest, HttpResponse, PlatformOptions, Socket, SocketListener } from "./platform/platform.js";
-export { Kind, isImported, isMessage, targetOf, textOf } from "./records.js";
+export { Kind, isImported, isMessage, targetOf, textOf, threadOf } from "./records.js";
 export type { PendingFile, PendingMessage } from "./replica/pending.js";
 export type { HistoryPage, HistoryQuery, SearchQuery } from "./replica/queries.js";
 export type { RecordRange, RecordsAfterGap } from "./replica/conversation.js";
@@ -26,6 +26,7 @@ export type { SessionOptions } from "./session/options.js";
 export type { NewFile, NewMessage } from "./session/outgoing.js";
 export type { PendingOutcome } from "./session/sender.js";
 export { Session } from "./session/session.js";
+export type { ThreadPage, ThreadQuery } from "./session/thread.js";
 export type { PresentUser, TokensJson } from "./session/tokens.js";
 export { IndexedDbStore } from "./store/indexeddb.js";
 export { MemoryStore } from "./store/memory.js";

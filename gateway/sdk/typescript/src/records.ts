@@ -45,6 +45,15 @@ export function targetOf(record: proto.Record): bigint | undefined {
   return (record.edited ?? record.recalled ?? record.reacted)?.seqId;
 }
 
+/** The `seqId` of the root of the thread in which a message is a reply. */
+export function threadOf(message: {
+  kind: number;
+  extras?: { thread?: bigint | undefined } | undefined;
+}): bigint | undefined {
+  const root = isMessage(message) ? message.extras?.thread : undefined;
+  return root === 0n ? undefined : root;
+}
+
 /** The content of a text or of an edit of one, and otherwise the preview. */
 export function textOf(message: proto.Record | proto.Outgoing): string {
   const kind = ("edited" in message ? message.edited?.kind : undefined) ?? message.kind;

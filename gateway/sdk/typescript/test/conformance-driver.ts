@@ -5,7 +5,7 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { createInterface } from "node:readline";
-import type { NewMessage, PendingMessage, Session, Store, proto } from "skein-client";
+import type { NewFile, PendingMessage, Session, Store, proto } from "skein-client";
 import type { SessionView, Timeline } from "skein-client/view";
 import { barePlatform, removeGlobals } from "./support/bare.js";
 
@@ -29,12 +29,14 @@ interface Open {
   access_token: string;
   refresh_token: string;
   access_expires_ms: number;
+  newest_only?: boolean;
 }
 
 type Command =
-  | { command: "send"; conversation: string; text: string }
-  | { command: "send_file"; conversation: string; text: string; path: string; content_type: string }
-  | { command: "list" | "list_senders" | "list_read"; conversation: string }
+  | { command: "send"; conversation: string; text: string; root?: string }
+  | { command: "send_file"; conversation: string; text: string; path: string; content_type: string; root?: string }
+  | { command: "read_thread"; conversation: string; root: string }
+  | { command: "list" | "list_senders" | "list_read" | "list_threads"; conversation: string }
   | { command: "list_conversations" }
   | { command: "list_queue"; conversation: string }
   | { command: "sign_out" }
@@ -72,7 +74,7 @@ async function open(command: Open): Promise<Device> {
     store,
     user: { id: command.user },
     tokens,
-    backlog: "all",
+    backlog: command.newest_only ? "newest" : "all",
   });
   session.on("message", (record) => {
     const position = { conversation: toHex(record.conversation), seq_id: Number(record.seqId) };
@@ -86,8 +88,14 @@ async function open(command: Open): Promise<Device> {
   return { session, store, timelines: new Map() };
 }
 
-async function send(session: Session, conversation: Uint8Array, message: NewMessage): Promise<void> {
-  const { id } = await session.enqueue(conversation, message);
+async function send(
+  device: Device,
+  command: { conversation: string; text: string; root?: string },
+  files?: NewFile[],
+): Promise<void> {
+  const [{ session }, conversation] = [device, fromHex(command.conversation)];
+  const extras = command.root ? { thread: await findThread(device, conversation, command.root) } : undefined;
+  const { id } = await session.enqueue(conversation, { content: command.text, extras, files });
   write({ event: "queued" });
   const stopListening = session.on("pending", (queue) => {
     const pending = queue.find((message) => message.id === id);
@@ -111,6 +119,30 @@ async function listStored(device: Device, conversation: Uint8Array): Promise<voi
   const texts = (await storedMessages(device, conversation)).map(textOf);
   const page = await device.session.history(conversation, { limit: 1, storedOnly: true }).catch(() => undefined);
   write({ event: "stored", texts, has_gap: page?.gapBefore !== undefined });
+}
+
+async function findThread(device: Device, conversation: Uint8Array, text: string): Promise<bigint> {
+  const message = (await storedMessages(device, conversation)).find((record) => textOf(record) === text);
+  if (!message) throw new Error(`no stored message has the text ${text}`);
+  return sdk.threadOf(message) ?? message.seqId;
+}
+
+async function listThreads(session: Session, conversation: Uint8Array): Promise<void> {
+  const { records } = await session.history(conversation, { limit: 10_000, storedOnly: true });
+  const threads = records.flatMap((root) =>
+    root.thread ? { root: textOf(root), count: root.thread.count, newest_seq: Number(root.thread.newestSeq) } : [],
+  );
+  write({ event: "threads", threads });
+}
+
+async function readThread(device: Device, conversation: Uint8Array, text: string): Promise<void> {
+  const [root, replies] = [await findThread(device, conversation, text), [] as proto.Record[]];
+  for (let more = true; more;) {
+    const page = await device.session.thread(conversation, root, { before: replies[0]?.seqId, limit: 2 });
+    replies.unshift(...page.records);
+    more = page.more && page.records.length > 0;
+  }
+  write({ event: "thread", texts: replies.map(textOf) });
 }
 
 async function viewOf(device: Device): Promise<SessionView> {
@@ -163,13 +195,17 @@ async function changeQueue(session: Session, change: QueueChange): Promise<boole
 async function run(device: Device, command: Command): Promise<void> {
   switch (command.command) {
     case "send":
-      return send(device.session, fromHex(command.conversation), command.text);
+      return send(device, command);
     case "send_file": {
       const files = [{ data: await readFile(command.path), type: command.content_type }];
-      return send(device.session, fromHex(command.conversation), { content: command.text, files });
+      return send(device, command, files);
     }
     case "list":
       return listStored(device, fromHex(command.conversation));
+    case "list_threads":
+      return listThreads(device.session, fromHex(command.conversation));
+    case "read_thread":
+      return readThread(device, fromHex(command.conversation), command.root);
     case "list_senders":
       return listSenders(device, fromHex(command.conversation));
     case "list_read":

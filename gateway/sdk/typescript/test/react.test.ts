@@ -233,3 +233,29 @@ test("the hooks render empty values on a server", () => {
   const page = createElement(SkeinProvider, { url: node.url, fetchTokens }, createElement(Chat));
   assert.equal(renderToString(page), "connecting,0,true");
 });
+
+test("a thread's timeline shows its root and replies, and sends into the thread", async (context) => {
+  const [tokens, bob] = await Promise.all([node.register(), node.connect()]);
+  const { conversation } = await bob.call("conversation.open", { user: tokens.user });
+  const { seqId } = await bob.send(conversation, "root");
+  await bob.send(conversation, "elsewhere");
+  await bob.send(conversation, { content: "first", extras: { thread: seqId } });
+  const page = await openPage(
+    context,
+    `import { createRoot } from "react-dom/client";
+    import { SkeinProvider, useConversations, useTimeline } from "skein-client/react";
+    function Thread() {
+      const { messages, send } = useTimeline("${toHex(conversation)}", { thread: ${seqId}n });
+      const texts = messages.map((m) => m.text + (m.replies ? "+" + m.replies.count : ""));
+      return <button onClick={() => send("second")}>{texts.join()} ({useConversations().unread})</button>;
+    }
+    createRoot(document.body.appendChild(document.createElement("main"))).render(
+      <SkeinProvider url="${node.url}" tokens={{ user: "${tokens.user}", accessToken: "${tokens.accessToken}" }}>
+        <Thread />
+      </SkeinProvider>,
+    );`,
+  );
+  // The message outside the thread has not been seen, so the read cursor stays.
+  await page.getByText("root+1,first (3)").click();
+  await page.getByText("root+2,first,second").waitFor();
+});

@@ -4,7 +4,7 @@ import { effect, signal } from "@preact/signals-core";
 import type { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
-import { isMessage } from "../records.js";
+import { isMessage, threadOf } from "../records.js";
 import type { PendingMessage } from "../replica/pending.js";
 import { type StreamSnapshot, type StreamState, streamStateOf } from "../stream/state.js";
 import { type Delivery, type SessionView, Timeline, readText } from "../view/index.js";
@@ -24,6 +24,10 @@ export interface MessageItem {
   followsGap?: boolean | undefined;
   /** Only for the user's own messages. */
   delivery: Delivery | "failed" | undefined;
+  /** For a reply in a thread: the `seqId` of its root. */
+  thread?: bigint | undefined;
+  /** For the root of a thread that has replies. */
+  replies?: { count: number; newestSeq: bigint; newestSenderName: string; newestTimeMs: number } | undefined;
   /** Only for streamed messages. */
   stream: StreamState | undefined;
   /** Why a queued message has failed. */
@@ -43,8 +47,9 @@ export class Messages {
   constructor(
     readonly view: SessionView,
     conversation: Uint8Array,
+    thread: bigint | undefined,
   ) {
-    this.timeline = new Timeline(view, conversation);
+    this.timeline = new Timeline(view, conversation, thread);
     this.#stopWatching = effect(() => this.#watchStreams(this.timeline.slice.value?.rows ?? []));
     this.timeline.jumpToNewest();
   }
@@ -84,6 +89,8 @@ export class Messages {
       removed: record.removed,
       delivery: own ? this.timeline.receipts.delivery(seqId) : undefined,
       stream: streamed?.state ?? streamStateOf(record),
+      thread: threadOf(record),
+      replies: record.thread && this.#describeReplies(record.thread),
       error: undefined,
       record,
       pending: undefined,
@@ -100,10 +107,16 @@ export class Messages {
       removed: false,
       delivery: error ? "failed" : "sending",
       stream: undefined,
+      thread: threadOf(message),
       error,
       record: undefined,
       pending,
     };
+  }
+
+  #describeReplies({ count, newestSeq, newestSender, newestAtMs }: proto.ThreadSummary): MessageItem["replies"] {
+    const newestSenderName = this.#describeSender(newestSender).senderName;
+    return { count, newestSeq, newestSenderName, newestTimeMs: Number(newestAtMs) };
   }
 
   #describeSender(sender: bigint) {

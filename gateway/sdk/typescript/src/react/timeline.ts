@@ -5,7 +5,7 @@ import { wrongArgument } from "../arguments.js";
 import { SkeinError } from "../error.js";
 import { fromHex } from "../ids.js";
 import type { PendingMessage } from "../replica/pending.js";
-import type { NewMessage } from "../session/outgoing.js";
+import { type NewMessage, toFields } from "../session/outgoing.js";
 import { ignore } from "../view/ignore.js";
 import type { SessionView } from "../view/index.js";
 import { nameTypists } from "./conversations.js";
@@ -16,6 +16,8 @@ import { useTracked } from "./tracked.js";
 export interface TimelineOptions {
   /** Whether to mark the loaded messages as read while the page has the focus. Default: true. */
   markRead?: boolean | undefined;
+  /** The `seqId` of a thread's root. `messages` are then that message and its replies, and `send` replies to it. */
+  thread?: bigint | undefined;
 }
 
 export interface TimelineState {
@@ -39,11 +41,14 @@ export interface TimelineState {
 }
 
 /** `id` is a conversation's id in hexadecimal. Without one, the timeline is empty. A malformed one sets `error`. */
-export function useTimeline(given: string | undefined, { markRead = true }: TimelineOptions = {}): TimelineState {
+export function useTimeline(
+  given: string | undefined,
+  { markRead = true, thread }: TimelineOptions = {},
+): TimelineState {
   const { view, status } = useOpened();
   const { id, idError } = useMemo(() => parseId(given), [given]);
-  const model = useMessages(view, id);
-  const actions = useMemo(() => bindActions(view, id, model), [view, id, model]);
+  const model = useMessages(view, id, thread);
+  const actions = useMemo(() => bindActions(view, id, thread, model), [view, id, thread, model]);
   const { lastSeq, ...state } = useTracked(() => {
     const isOver = view ? hasEnded(view) : status.state === "closed";
     const slice = isOver ? undefined : model?.timeline.slice.value;
@@ -55,7 +60,7 @@ export function useTimeline(given: string | undefined, { markRead = true }: Time
       hasOlder: slice?.hasOlder ?? false,
       hasNewer: slice?.hasNewer ?? false,
       typing: model ? nameTypists(model.view, model.timeline.conversation) : [],
-      lastSeq: slice?.lastSeq,
+      lastSeq: slice && model?.timeline.canMarkRead(slice.lastSeq) ? slice.lastSeq : undefined,
     };
   }, [view, status, model, id, idError]);
   const isSeen = useSyncExternalStore(watchFocus, hasFocus, () => false) && markRead;
@@ -72,21 +77,31 @@ function parseId(id: unknown): { id?: string; idError?: TypeError } {
 }
 
 /** The model listens to the session, so only an effect may create it. A render never gets another conversation's. */
-function useMessages(view: SessionView | undefined, id: string | undefined): Messages | undefined {
+function useMessages(
+  view: SessionView | undefined,
+  id: string | undefined,
+  thread: bigint | undefined,
+): Messages | undefined {
   const [opened, setOpened] = useState<{ id: string; model: Messages }>();
   useEffect(() => {
     if (!view || id === undefined) return;
-    const model = new Messages(view, fromHex(id));
+    const model = new Messages(view, fromHex(id), thread);
     setOpened({ id, model });
     return () => {
       model.close();
       setOpened(undefined);
     };
-  }, [view, id]);
-  return opened && opened.id === id && opened.model.view === view ? opened.model : undefined;
+  }, [view, id, thread]);
+  const isCurrent = opened && opened.id === id && opened.model.view === view && opened.model.timeline.thread === thread;
+  return isCurrent ? opened.model : undefined;
 }
 
-function bindActions(view: SessionView | undefined, id: string | undefined, model: Messages | undefined) {
+function bindActions(
+  view: SessionView | undefined,
+  id: string | undefined,
+  thread: bigint | undefined,
+  model: Messages | undefined,
+) {
   const timeline = model?.timeline;
   const load = (page: "loadOlder" | "loadNewer") => () => {
     timeline?.retry();
@@ -99,9 +114,14 @@ function bindActions(view: SessionView | undefined, id: string | undefined, mode
     send: async (message: NewMessage) => {
       if (!view || id === undefined) throw new SkeinError("closed", "no conversation is open");
       if (timeline?.slice.peek()?.hasNewer) timeline.jumpToNewest();
-      return view.session.enqueue(fromHex(id), message);
+      return view.session.enqueue(fromHex(id), thread ? toReply(message, thread) : message);
     },
   };
+}
+
+function toReply(message: NewMessage, thread: bigint): NewMessage {
+  const fields = toFields(message);
+  return { ...fields, extras: { ...fields.extras, thread } as typeof fields.extras };
 }
 
 /** Outside a browser, whatever is rendered counts as seen. */

@@ -12,7 +12,19 @@ import type { Transaction } from "../store/store.js";
 import { type RecordRange, type RecordsAfterGap, StoredConversation, type VerifiedPage } from "./conversation.js";
 import { noteOwnWriting } from "./lost.js";
 import { deletePending } from "./pending.js";
-import { SEQ_MAX, cursors, expiries, profiles, reads, receipts, records, rows, spans, unverified } from "./tables.js";
+import {
+  SEQ_MAX,
+  cursors,
+  expiries,
+  profiles,
+  reads,
+  receipts,
+  records,
+  replies,
+  rows,
+  spans,
+  unverified,
+} from "./tables.js";
 
 export type Change =
   /** The next record of its conversation. `isEcho` means that it was built from the ack of an own message. */
@@ -199,7 +211,7 @@ export class Batch {
       const fork = shared.get(key);
       if (fork === undefined) {
         unverified.delete(this.transaction, [key]);
-        this.transaction.delete(records.under([key]));
+        for (const table of [records, replies]) this.transaction.delete(table.under([key]));
         spans.delete(this.transaction, [key]);
       } else {
         await (await this.#load(key)).truncate(fork);

@@ -17,6 +17,7 @@ import { isCountable, isMessage, targetOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
 import { advanceRow, applyChange, hasLostText, isUnread, mentionsUser } from "./rules.js";
 import { SEQ_MAX, type Span, expiries, quotes, reads, receipts, records, rows, spans, unverified } from "./tables.js";
+import { ThreadIndex } from "./threads.js";
 
 /** The records of a conversation from `fromSeq` to `toSeq`, inclusive. */
 export interface RecordRange {
@@ -47,6 +48,7 @@ export class StoredConversation {
   readonly updated: proto.Record[] = [];
   /** Whether this transaction marked the conversation as unverified. */
   isUnverified = false;
+  readonly #threads: ThreadIndex;
   #needsRecount = false;
 
   private constructor(
@@ -55,15 +57,18 @@ export class StoredConversation {
     readonly key: string,
     public row: proto.Conversation | undefined,
     public span: Span | undefined,
-  ) {}
+  ) {
+    this.#threads = new ThreadIndex(transaction, key);
+  }
 
   static async load(transaction: Transaction, user: bigint, key: string): Promise<StoredConversation> {
     const [row, span] = await Promise.all([rows.get(transaction, [key]), spans.get(transaction, [key])]);
     return new StoredConversation(transaction, user, key, row, span);
   }
 
-  /** Writes the row and the span. Call it after the last change. */
+  /** Writes the row, the span and the summaries of threads. Call it after the last change. */
   async save(): Promise<void> {
+    this.updated.push(...(await this.#threads.save(this.span?.last ?? 0n)));
     if (this.row && this.#needsRecount) await this.#recount(this.row);
     if (this.row) rows.put(this.transaction, [this.key], this.row);
     if (this.span?.gapBefore && this.span.gapBefore <= this.span.last) await this.#findGap(this.span);
@@ -76,9 +81,11 @@ export class StoredConversation {
 
   /** Appends a record. `isFirst` means that the session has not seen the records before it. */
   async append(record: proto.Record, isFirst: boolean, nowMs: number): Promise<void> {
+    // Each tab reports a reply's root, also if another tab has stored the reply.
+    this.#threads.touch(record);
     if (this.span && record.seqId <= this.span.last) return;
     if (!this.span || (isFirst && record.seqId > this.span.last + 1n)) {
-      this.transaction.delete(records.between([this.key], 0n, record.seqId));
+      await this.#deleteRecords(0n, record.seqId);
       this.span = { ...this.span, conversation: this.key, first: record.seqId, last: record.seqId };
     }
     // The ordinal of an own message is 0 if the session could not work it out.
@@ -188,7 +195,7 @@ export class StoredConversation {
   /** Removes records that the user can no longer see. */
   async remove(fromSeq: bigint, toSeq: bigint): Promise<void> {
     if (toSeq === 0n) return;
-    this.transaction.delete(records.between([this.key], fromSeq, toSeq));
+    await this.#deleteRecords(fromSeq, toSeq);
     this.removed.push({ conversation: fromHex(this.key), fromSeq, toSeq });
     this.#needsRecount = true;
     const preview = this.row?.last?.seqId ?? 0n;
@@ -205,8 +212,8 @@ export class StoredConversation {
       const target = targetOf(lost) ?? 0n;
       if (target <= last) first = max(first, target + 1n);
     }
-    this.transaction.delete(records.between([this.key], 0n, first - 1n));
-    this.transaction.delete(records.between([this.key], last + 1n, SEQ_MAX));
+    await this.#deleteRecords(0n, first - 1n);
+    await this.#deleteRecords(last + 1n, SEQ_MAX);
     this.span = { conversation: this.key, first, last };
   }
 
@@ -238,12 +245,15 @@ export class StoredConversation {
   }
 
   async #verifyMessage(stored: proto.Record, current: proto.Record | undefined): Promise<void> {
+    if (current?.removed) this.#threads.delete(stored);
     if (!current) await this.remove(stored.seqId, stored.seqId);
     else if (!hasSameState(stored, current)) await this.#update(current);
     if (!current || current.removed) await this.#eraseQuotesOf(stored.seqId);
   }
 
   async #apply(record: proto.Record, nowMs: number): Promise<void> {
+    // The span may grow over a reply that was stored after a gap, and has been removed since.
+    if (record.removed && this.span?.gapBefore) await this.#threads.deleteRange(record.seqId, record.seqId);
     await this.#insert(record, nowMs);
     await this.#changeTarget(record);
     if (this.row) this.#advanceRow(this.row, record, nowMs);
@@ -253,6 +263,11 @@ export class StoredConversation {
     if (!this.isVisible(record, nowMs)) return;
     await this.#put(record.edited ? { ...record, content: new Uint8Array(), extras: undefined } : record);
     this.#scheduleExpiry(record);
+  }
+
+  async #deleteRecords(fromSeq: bigint, toSeq: bigint): Promise<void> {
+    await this.#threads.deleteRange(fromSeq, toSeq);
+    this.transaction.delete(records.between([this.key], fromSeq, toSeq));
   }
 
   #scheduleExpiry({ seqId, expiresAtMs }: proto.Record): void {
@@ -271,6 +286,7 @@ export class StoredConversation {
       quotes.put(this.transaction, [this.key, quote.seqId, seqId], position);
     }
     records.put(this.transaction, [this.key, seqId], record);
+    this.#threads.add(record);
   }
 
   async #update(message: proto.Record): Promise<void> {
@@ -302,6 +318,7 @@ export class StoredConversation {
     const target = stored ?? (isPreview ? this.row?.last : undefined);
     if (!target) return;
     const changed = applyChange(target, change, this.user);
+    if (stored && changed.removed) this.#threads.delete(stored);
     if (stored) await this.#put(changed);
     if (this.row && isPreview) this.row.last = changed;
   }

@@ -66,13 +66,15 @@ export interface Losses {
   keptSeq: bigint;
   /** The messages among those whose last edit it lacks. */
   edits: Set<bigint>;
+  /** The roots that it lacks. Their replies come back as ordinary messages. */
+  roots: Set<bigint>;
 }
 
 /** Moves a conversation's lost messages and edits to the offline queue, and forgets the other noted messages. */
 export async function handBack(
   transaction: Transaction,
   key: string,
-  { keptSeq, edits }: Losses,
+  { keptSeq, edits, roots }: Losses,
   clock: ServerClock,
 ): Promise<void> {
   const noted = await lostMessages.scan(transaction, lostMessages.under([key]));
@@ -82,6 +84,7 @@ export async function handBack(
     const { conversation, seqId, kind, content, extras, changes, sentAtMs, expiresAtMs } = record;
     if (queued.has(toHex(record.clientMsgId)) || (expiresAtMs !== 0n && expiresAtMs <= clock.now())) continue;
     delete extras?.stream;
+    if (extras?.thread && roots.has(extras.thread)) Object.assign(extras, { thread: undefined, replyTo: undefined });
     const isEdit = seqId <= keptSeq;
     const clientMsgId = isEdit ? clock.newId() : record.clientMsgId;
     const message = create(proto.OutgoingSchema, { conversation, clientMsgId, kind, content, extras });

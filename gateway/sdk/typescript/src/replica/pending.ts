@@ -153,6 +153,9 @@ export async function editPending(
 ): Promise<PendingMessage | undefined> {
   const old = await getPending(transaction, id);
   if (!old?.editable) return undefined;
+  // A reply stays in its thread, as it does when the server edits it.
+  const thread = fields.extras?.thread ?? old.message.extras?.thread;
+  if (fields.extras && thread) fields.extras.thread = thread;
   let edited = { ...old, message: { ...old.message, ...fields } };
   if (files) {
     const kind = fields.kind ?? (files.length === 0 ? Kind.Text : old.files ? old.message.kind : Kind.File);

@@ -14,6 +14,7 @@
 //     read/CONVERSATION               proto.CursorMove that the server has not confirmed
 //     expiry/TIME/CONVERSATION/SEQ    proto.CursorMove that names a disappearing message
 //     quote/CONVERSATION/QUOTED/SEQ   proto.CursorMove that names a reply which has text of the message QUOTED
+//     reply/CONVERSATION/ROOT/SEQ     proto.ThreadSummary of one stored reply in the thread of ROOT
 //     unverified/CONVERSATION         proto.CursorMove up to which messages may have missed a change
 //     pending/ID                      a message in the offline queue
 //     file/ID/content/INDEX           the bytes of one of its files
@@ -202,5 +203,6 @@ export const receipts = new Table("receipt", protobuf(proto.ReceiptSchema));
 export const reads = new Table("read", protobuf(proto.CursorMoveSchema));
 export const expiries = new Table("expiry", protobuf(proto.CursorMoveSchema));
 export const quotes = new Table("quote", protobuf(proto.CursorMoveSchema));
+export const replies = new Table("reply", protobuf(proto.ThreadSummarySchema));
 export const unverified = new Table("unverified", protobuf(proto.CursorMoveSchema));
 export const lostMessages = new Table("lost", protobuf(proto.RecordSchema));

@@ -41,7 +41,7 @@ export async function readHistory(
   return { ...stored, records: [...records, ...stored.records], more: page.nextFromSeq !== 0n };
 }
 
-function checkQuery(query: HistoryQuery) {
+export function checkQuery(query: HistoryQuery) {
   checkType(query, "object", "`query`");
   const limit = query.limit ?? PAGE_RECORDS;
   checkType(limit, "number", "`limit`");

@@ -201,6 +201,7 @@ export class Link {
     if (this.#stopReason) throw this.#stopReason;
     this.clock.adjust(hello.serverTimeMs);
     connection.frameBytesMax = hello.frameBytesMax;
+    connection.capabilities = hello.capabilities;
     connection.onPush = (push) => this.#handlePush(push);
     this.#established = connection;
     this.listener.connected(connection, hello);
@@ -217,7 +218,7 @@ export class Link {
     try {
       const hello = await connection.call("hello", {
         version: VERSION,
-        capabilities: ["sparse_cursor"],
+        capabilities: ["sparse_cursor", "threads"],
         token: tokens.accessToken,
         device: this.options.device,
         deviceClass: isPage() ? WEB_DEVICE_CLASS : 0,

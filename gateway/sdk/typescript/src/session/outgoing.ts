@@ -80,7 +80,7 @@ export async function readContent(content: Content): Promise<Uint8Array> {
   }
 }
 
-function toFields(message: NewMessage): Exclude<NewMessage, string> {
+export function toFields(message: NewMessage): Exclude<NewMessage, string> {
   if (typeof message === "string") return { content: message };
   const shape = "a string or `{ kind, content, extras, files }`";
   const given: unknown = message;

@@ -7,6 +7,7 @@ import type { Connection } from "../connection.js";
 import { ignoreInvisible } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
+import { threadOf } from "../records.js";
 import { handBack, listNotedConversations } from "../replica/lost.js";
 import type { Replica } from "../replica/replica.js";
 import { lostMessages } from "../replica/tables.js";
@@ -23,7 +24,8 @@ export function lostMessageSearch(replica: Replica, clock: ServerClock, queueCha
       const keptSeq = await findNewestKept(connection, noted);
       const edited = noted.filter(({ seqId, changes }) => seqId <= keptSeq && changes?.edits);
       const edits = await findLostEdits(connection, edited);
-      await replica.write((transaction) => handBack(transaction, key, { keptSeq, edits }, clock));
+      const roots = await findLostRoots(connection, noted, keptSeq);
+      await replica.write((transaction) => handBack(transaction, key, { keptSeq, edits, roots }, clock));
       if (edits.size > 0 || noted.some(({ seqId }) => seqId > keptSeq)) await queueChanged();
     },
   };
@@ -41,6 +43,18 @@ async function findLostEdits(connection: Connection, messages: proto.Record[]): 
   for await (const [stored, current] of findKept(connection, messages)) {
     const isEarlier = (current.changes?.editedAtMs ?? 0n) < (stored.changes?.editedAtMs ?? 0n);
     if (isEarlier && !current.removed && toHex(current.content) !== toHex(stored.content)) lost.add(stored.seqId);
+  }
+  return lost;
+}
+
+/** The roots of these messages that the server lacks. Whatever has taken a root's position is newer than its replies. */
+async function findLostRoots(connection: Connection, messages: proto.Record[], keptSeq: bigint): Promise<Set<bigint>> {
+  const lost = new Set<bigint>();
+  for (const [root, { conversation, sentAtMs }] of new Map(messages.map((one) => [threadOf(one) ?? 0n, one]))) {
+    if (root <= keptSeq) continue;
+    const request = { conversation, fromSeq: root, toSeq: root };
+    const page = await connection.call("message.history", request).catch(ignoreInvisible);
+    if (!page?.records.some((record) => record.sentAtMs <= sentAtMs)) lost.add(root);
   }
   return lost;
 }

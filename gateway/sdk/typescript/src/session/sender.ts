@@ -10,6 +10,7 @@ import type { Connection } from "../connection.js";
 import { type ErrorCode, SkeinError, fromRefusal, toSkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
+import { threadOf } from "../records.js";
 import { type PendingMessage, appendPending, deletePending, listPending, requeuePending } from "../replica/pending.js";
 import { type PendingFile, awaitsUpload, editPending, getPending, sealPending } from "../replica/pending.js";
 import { totalSize, updatePending, withMedia } from "../replica/pending.js";
@@ -20,6 +21,7 @@ import { Alarm, type ServerClock, monotonicMs } from "../timing.js";
 import type { TransferProgress, Transfers } from "../transfer.js";
 import { Outbox, type SendBatch } from "./outbox.js";
 import { type Draft, type NewMessage, readContent, toDraft, toEdit } from "./outgoing.js";
+import { findThreadRefusal } from "./thread.js";
 import { Uploader } from "./uploader.js";
 
 /** The least delay before a resend, for refusals that name none. */
@@ -289,10 +291,15 @@ export class Sender {
     this.#sendBatches();
   }
 
-  async #sendMessages(connection: Connection, { epoch, messages }: SendBatch): Promise<Refused[]> {
-    const reply = await connection.call("message.send", { epoch, messages: messages.map(withMedia) });
+  async #sendMessages(connection: Connection, batch: SendBatch): Promise<Refused[]> {
+    const noThreads = findThreadRefusal(connection);
+    const refused = batch.messages.flatMap((one): Refused[] =>
+      noThreads && threadOf(one.message) ? [[one, noThreads]] : [],
+    );
+    const messages = batch.messages.filter(({ message }) => !noThreads || !threadOf(message));
+    if (messages.length === 0) return refused;
+    const reply = await connection.call("message.send", { epoch: batch.epoch, messages: messages.map(withMedia) });
     const refusals = new Map(reply.refusals.map(({ position, error }) => [position, error]));
-    const refused: Refused[] = [];
     messages.forEach((pending, position) => {
       const refusal = refusals.get(position);
       if (refusal) refused.push([pending, fromRefusal(refusal)]);

@@ -52,6 +52,7 @@ import { Receiver } from "./receiver.js";
 import { lostMessageSearch } from "./restore.js";
 import { type PendingOutcome, Sender } from "./sender.js";
 import { WatchedStreams } from "./streams.js";
+import { type ThreadPage, type ThreadQuery, findThreadRefusal, readThread } from "./thread.js";
 import { type TokenProvider, withTimeLimit } from "./tokens.js";
 import { verification } from "./verify.js";
 
@@ -226,6 +227,7 @@ export class Session {
   async openStream(conversation: Uint8Array, options: StreamOptions = {}): Promise<StreamWriter> {
     checkConversation(conversation);
     checkType(options, "object", "`options`");
+    if (options.extras?.thread) await this.#checkThreads();
     const { seqId, idleMs } = await this.call("message.stream_open", { conversation, extras: options.extras });
     const limits = { idleMs: Number(idleMs), textBytes: this.#hello?.textBytesMax ?? 0 };
     return new Writer(this.#link, conversation, seqId, limits, this.#closed);
@@ -305,6 +307,12 @@ export class Session {
     return readHistory(this.#replica, this.#link.connection, conversation, query);
   }
 
+  /** A page of the replies to `root`, from the store or the server. To reply, send a message with `extras.thread`. */
+  async thread(conversation: Uint8Array, root: bigint, query: ThreadQuery = {}): Promise<ThreadPage> {
+    checkConversation(conversation);
+    return readThread(this.#replica, this.#link.connection, conversation, root, query);
+  }
+
   /** The stored messages whose text or preview contains `text`, newest first. Case, accents and width are ignored. */
   search(text: string, query: SearchQuery = {}): Promise<proto.Record[]> {
     return search(this.#replica, text, query);
@@ -369,6 +377,12 @@ export class Session {
     await this.#ending.signOut();
     this.#sender.clear();
     this.#announceSignOut();
+  }
+
+  async #checkThreads(): Promise<void> {
+    if (!this.#hello) await this.call("ping", {});
+    const refusal = this.#hello && findThreadRefusal(this.#hello);
+    if (refusal) throw refusal;
   }
 
   #announceSignOut(): void {

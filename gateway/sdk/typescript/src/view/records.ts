@@ -16,7 +16,8 @@ export interface Content {
   kind: number;
   content: Uint8Array;
   extras?: Pick<proto.Extras, "preview" | "media"> &
-    Partial<Pick<proto.Extras, "mentions" | "mentionsAll" | "replyTo" | "extra">>;
+    Partial<Pick<proto.Extras, "mentions" | "mentionsAll" | "replyTo" | "extra">> &
+    Partial<Pick<proto.Extras, "thread">>;
 }
 
 /** Turns a signal that carries a system message into a text message. Returns any other record unchanged. */

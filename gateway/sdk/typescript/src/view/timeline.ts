@@ -1,4 +1,4 @@
-// The loaded slice of one conversation's history.
+// The loaded slice of one conversation's history, or of one of its threads.
 //
 // The slice is a run of consecutive records, and never has more than `ROWS_MAX` rows. Loading a page at one end drops
 // rows at the other, so memory and rendering cost the same for 100 messages as for 100,000.
@@ -7,14 +7,16 @@ import { type ReadonlySignal, computed, effect, signal } from "@preact/signals-c
 import { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
-import { targetOf } from "../records.js";
+import { isMessage, targetOf, threadOf } from "../records.js";
 import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
-import { applyChange } from "../replica/rules.js";
+import type { HistoryPage, HistoryQuery } from "../replica/queries.js";
+import { applyChange, isUnread } from "../replica/rules.js";
 import type { Session } from "../session/session.js";
 import { Receipts } from "./receipts.js";
 import { isShown, unwrapSystemMessage } from "./records.js";
 import type { SessionView } from "./session-view.js";
+import { Summaries } from "./summaries.js";
 
 const PAGE_RECORDS = 60;
 const ROWS_MAX = 240;
@@ -53,31 +55,41 @@ export class Timeline {
   /** The load in progress, with the changes that arrived meanwhile and that its page may lack. */
   private load?: { missed: ((slice: Slice) => Slice)[] };
   private readonly session: Session;
+  private readonly summaries: Summaries;
   private readonly unsubscribers: (() => void)[];
 
   constructor(
-    view: SessionView,
+    private readonly view: SessionView,
     readonly conversation: Uint8Array,
+    /** The root of the thread to show. The rows are then that message and its replies. */
+    readonly thread?: bigint,
   ) {
     const session = (this.session = view.session);
     const isHere = (event: { conversation: Uint8Array }) => toHex(event.conversation) === this.id;
     this.id = toHex(conversation);
     this.receipts = new Receipts(view, this);
+    this.summaries = new Summaries(session, conversation, (root) =>
+      this.change((slice) => replaceSummary(slice, root)),
+    );
     this.queued = computed(() => {
       const own = this.slice.value?.rows.filter((row) => row.sender === view.me) ?? [];
       const stored = new Set(own.map((row) => toHex(row.clientMsgId)));
-      return view.pending.value.filter(({ message }) => isHere(message) && !stored.has(toHex(message.clientMsgId)));
+      return view.pending.value.filter(
+        ({ message }) => isHere(message) && this.isInScope(message) && !stored.has(toHex(message.clientMsgId)),
+      );
     });
     this.unsubscribers = [
       session.on("record", (record) => {
         if (isHere(record)) this.applyReleased(record);
       }),
       session.on("gap", (gap) => isHere(gap) && this.applyGap(gap)),
-      session.on("update", (message) => isHere(message) && this.change((slice) => replaceRow(slice, message))),
-      session.on("remove", (range) => isHere(range) && this.change((slice) => removeRange(slice, range))),
+      session.on("update", (message) => isHere(message) && this.change((slice) => this.applyUpdate(slice, message))),
+      session.on("remove", (range) => isHere(range) && this.change((slice) => this.applyRemoval(slice, range))),
       session.on("reset", () => this.jumpToNewest()),
       effect(() => this.scheduleExpiry()),
       view.connection.subscribe(() => this.retry()),
+      view.connection.subscribe(() => this.summaries.resume()),
+      () => this.summaries.clear(),
       () => this.receipts.close(),
     ];
   }
@@ -122,9 +134,23 @@ export class Timeline {
     const lastSeq = this.slice.peek()?.lastSeq;
     if (this.load || lastSeq === undefined) return;
     this.startLoad(async () => {
-      const page = await this.fetchPagesFrom(lastSeq + 1n, lastSeq + 1n + BigInt(PAGE_RECORDS));
+      const page = await (this.thread
+        ? this.fetchRepliesAfter(this.thread, lastSeq)
+        : this.fetchPagesFrom(lastSeq + 1n, lastSeq + 1n + BigInt(PAGE_RECORDS)));
       return (slice) => slice && dropOldest(join(slice, page));
     });
+  }
+
+  /**
+   * Tells whether a user who has seen the rows up to `seqId` may mark the conversation as read up to there. It has one
+   * read cursor, so a thread may move that only if it has all the unread messages.
+   */
+  canMarkRead(seqId: bigint): boolean {
+    if (!this.thread) return true;
+    const [row, slice] = [this.view.conversations.row(this.id), this.slice.value];
+    if (!row || !slice || slice.gapBefore || row.headSeq < slice.lastSeq) return false;
+    const unread = slice.rows.filter((one) => one.seqId > row.readSeq && isUnread(one, this.view.me));
+    return seqId > row.readSeq && BigInt(unread.length) === row.unread;
   }
 
   /** Lets the view load pages again after a failure. */
@@ -163,10 +189,8 @@ export class Timeline {
 
   /** Fetches the page that ends just below `before`, or the newest page. */
   private async fetchPage(before?: bigint): Promise<Slice> {
-    const [newest] = (await this.session.history(this.conversation, { limit: 1 })).records;
-    const hasNewer = before !== undefined && before <= (newest?.seqId ?? 0n);
-    const { records, more, gapBefore } = await this.session.history(this.conversation, { before, limit: PAGE_RECORDS });
-    if (records.length === 0 && more) throw new SkeinError("disconnected", "these records are not on this device");
+    const hasNewer = before !== undefined && before <= ((await this.read({ limit: 1 })).records.at(-1)?.seqId ?? 0n);
+    const { records, more, gapBefore } = checkPage(await this.read({ before, limit: PAGE_RECORDS }));
     return {
       rows: records.map(unwrapSystemMessage).filter((record) => isShown(record, this.session.now())),
       firstSeq: records[0]?.seqId ?? 0n,
@@ -175,6 +199,36 @@ export class Timeline {
       hasNewer,
       gapBefore,
     };
+  }
+
+  /** The replies of a thread may be far apart, so they are not read by ranges of `seqId`s. */
+  private async fetchRepliesAfter(root: bigint, after: bigint): Promise<Slice> {
+    const { records, more } = checkPage(
+      await this.session.thread(this.conversation, root, { after, limit: PAGE_RECORDS }),
+    );
+    return {
+      rows: records,
+      firstSeq: after + 1n,
+      lastSeq: records.at(-1)?.seqId ?? after,
+      hasOlder: true,
+      hasNewer: more,
+    };
+  }
+
+  /** The oldest page of a thread begins with its root. */
+  private async read(query: HistoryQuery): Promise<HistoryPage> {
+    if (!this.thread) return this.session.history(this.conversation, query);
+    const { records, more, root } = await this.session.thread(this.conversation, this.thread, query);
+    return { records: root && !more && isMessage(root) ? [root, ...records] : records, more };
+  }
+
+  private isInScope(message: proto.Record | proto.Outgoing): boolean {
+    return !this.thread || threadOf(message) === this.thread;
+  }
+
+  /** A thread leaves out its removed replies, but not a removed root. */
+  private hasRow(record: proto.Record): boolean {
+    return isShown(record, this.session.now()) && (record.seqId === this.thread || this.isInScope(record));
   }
 
   private change(change: (slice: Slice) => Slice): void {
@@ -203,14 +257,27 @@ export class Timeline {
   /** The session's `update` event covers only stored messages, so the slice applies edits and recalls itself. */
   private applyRecord(slice: Slice, record: proto.Record): Slice {
     const target = targetOf(record);
+    this.summaries.noteRecord(slice.rows, record);
     const rows = slice.rows
       .map((row) => (row.seqId === target ? applyChange(row, record, this.session.user.id) : row))
-      .filter((row) => row.seqId !== target || isShown(row, this.session.now()));
+      .filter((row) => row.seqId !== target || this.hasRow(row));
     if (slice.hasNewer || record.seqId <= slice.lastSeq) return target === undefined ? slice : { ...slice, rows };
     const row = unwrapSystemMessage(record);
-    if (isShown(row, this.session.now())) rows.push(row);
+    if (this.hasRow(row)) rows.push(row);
     const longer = { ...slice, rows, lastSeq: record.seqId };
     return this.following ? dropOldest(longer) : dropNewest(longer);
+  }
+
+  private applyUpdate(slice: Slice, message: proto.Record): Slice {
+    if (message.removed) this.summaries.noteRemoval(slice.rows, message.seqId, message.seqId);
+    const { rows } = replaceSummary(replaceRow(slice, message), message);
+    // A change of a group has no row once a moderator has hidden it.
+    return { ...slice, rows: rows.filter((row) => row.seqId !== message.seqId || this.hasRow(row)) };
+  }
+
+  private applyRemoval(slice: Slice, { fromSeq, toSeq }: RecordRange): Slice {
+    this.summaries.noteRemoval(slice.rows, fromSeq, toSeq);
+    return { ...slice, rows: slice.rows.filter((row) => row.seqId < fromSeq || row.seqId > toSeq) };
   }
 
   /** Removes the next disappearing message on time, whether or not it is stored. Returns the timer's cancellation. */
@@ -219,16 +286,33 @@ export class Timeline {
       ...slice,
       rows: slice.rows.filter((row) => isShown(row, this.session.now())),
     });
-    return scheduleExpiry(this.slice.value?.rows ?? [], this.session.now(), () => this.change(removeExpired));
+    const rows = this.slice.value?.rows ?? [];
+    const summaries = rows.flatMap(({ thread }) => (thread && thread.expiresAtMs > this.session.now() ? thread : []));
+    return scheduleAt([...rows, ...summaries], this.session.now(), () => {
+      this.summaries.invalidate(
+        rows.filter(({ thread }) => thread?.expiresAtMs && thread.expiresAtMs <= this.session.now()),
+      );
+      this.change(removeExpired);
+    });
   }
 }
 
 /** Calls `onExpiry` when the first of the records expires. Returns the timer's cancellation. */
 export function scheduleExpiry(records: proto.Record[], nowMs: number, onExpiry: () => void): () => void {
+  return scheduleAt(records, nowMs, onExpiry);
+}
+
+function scheduleAt(records: { expiresAtMs: bigint }[], nowMs: number, onExpiry: () => void): () => void {
   const expiries = records.map((record) => Number(record.expiresAtMs)).filter((atMs) => atMs > 0);
   if (expiries.length === 0) return () => undefined;
   const timer = setTimeout(onExpiry, Math.min(TIMER_MS_MAX, Math.min(...expiries) - nowMs));
   return () => clearTimeout(timer);
+}
+
+function checkPage<Page extends HistoryPage>(page: Page): Page {
+  if (page.records.length === 0 && page.more)
+    throw new SkeinError("disconnected", "these records are not on this device");
+  return page;
 }
 
 function join(older: Slice, newer: Slice): Slice {
@@ -262,11 +346,12 @@ function replaceRow(slice: Slice, message: proto.Record): Slice {
     // The same version of a reply loses its quote's text when the quoted message is removed.
     return countEdits(message) === countEdits(row) && !row.removed ? { ...row, extras: message.extras } : row;
   };
-  const rows = slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row));
-  // A change of a group has no row once a moderator has hidden it.
-  return { ...slice, rows: rows.filter((row) => row !== message || isShown(row, 0)) };
+  return { ...slice, rows: slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row)) };
 }
 
-function removeRange(slice: Slice, { fromSeq, toSeq }: RecordRange): Slice {
-  return { ...slice, rows: slice.rows.filter((row) => row.seqId < fromSeq || row.seqId > toSeq) };
+function replaceSummary(slice: Slice, { seqId, thread }: proto.Record): Slice {
+  return {
+    ...slice,
+    rows: slice.rows.map((row) => (row.seqId === seqId && row.thread !== thread ? { ...row, thread } : row)),
+  };
 }
