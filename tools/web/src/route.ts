@@ -6,7 +6,7 @@
 
 import { signal } from "@preact/signals";
 
-export type Panel = "details" | "search";
+export type Panel = "details" | "search" | `thread-${bigint}`;
 
 export interface Route {
   /** The conversation's id, in hexadecimal. */
@@ -43,6 +43,15 @@ export function showMessage(conversation: string, seqId: bigint, panel?: Panel):
   navigate({ conversation, panel });
 }
 
+export function showThread(conversation: string, root: bigint): void {
+  navigate({ conversation, panel: `thread-${root}` });
+}
+
+/** Returns the root of the thread that a panel shows. */
+export function parseThread(panel: Panel): bigint | undefined {
+  return panel.startsWith("thread-") ? BigInt(panel.slice("thread-".length)) : undefined;
+}
+
 export function formatFragment({ conversation, panel }: Route): string {
   return `#/${[conversation, panel].filter(Boolean).join("/")}`;
 }
@@ -77,6 +86,7 @@ function measureDepth({ conversation, panel }: Route): number {
 }
 
 function parseFragment(fragment: string): Route {
-  const [, conversation, panel] = /^#\/([0-9a-f]{32})(?:\/(details|search))?$/.exec(fragment) ?? [];
+  const [, conversation, panel] =
+    /^#\/([0-9a-f]{32})(?:\/(details|search|thread-[1-9]\d{0,15}))?$/.exec(fragment) ?? [];
   return { conversation, panel: panel as Panel | undefined };
 }

@@ -62,7 +62,7 @@ test("the keyboard alone signs in, writes, replies, edits and moves between chat
   await expect(alice.message("a b").getByRole("button", { name: "❤️ 1" })).toBeVisible();
   await expect(alice.message("a b")).toBeFocused();
   await press("Enter");
-  await tabTo(alice.page.getByRole("menuitem", { name: "Reply" }), "ArrowDown");
+  await tabTo(alice.page.getByRole("menuitem", { name: "Reply", exact: true }), "ArrowDown");
   await press("Enter");
   await expect(alice.composer).toBeFocused();
   await keyboard.type("a reply\n");

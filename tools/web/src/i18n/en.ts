@@ -150,6 +150,14 @@ export const en = {
   whoReacted: "Who reacted",
   reactWith: (emoji: string) => `React with ${emoji}`,
 
+  // Threads
+  thread: "Thread",
+  replyInThread: "Reply in thread",
+  replies: "Replies",
+  replyCount: (amount: number) =>
+    amount === 0 ? "No replies yet" : `${amount.toLocaleString("en")} ${amount === 1 ? "reply" : "replies"}`,
+  rootUnavailable: "The first message of this thread is not available",
+
   // Pinned messages
   pinMessage: "Pin",
   unpinMessage: "Unpin",

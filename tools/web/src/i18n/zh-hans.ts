@@ -145,6 +145,13 @@ export const zhHans: Texts = {
   whoReacted: "查看回应的人",
   reactWith: (emoji) => `用 ${emoji} 回应`,
 
+  // Threads
+  thread: "话题",
+  replyInThread: "在话题中回复",
+  replies: "回复列表",
+  replyCount: (amount) => (amount === 0 ? "暂无回复" : `${amount} 条回复`),
+  rootUnavailable: "无法显示此话题的第一条消息",
+
   // Pinned messages
   pinMessage: "置顶",
   unpinMessage: "取消置顶",

@@ -26,7 +26,7 @@ export class Account extends SessionView {
   readonly media: Media;
   readonly uploads: Uploads;
   readonly playback: Playback;
-  /** The voice messages that are neither sent nor discarded, by conversation. */
+  /** The voice messages that are neither sent nor discarded, by draft. */
   readonly recordings = new Map<string, Promise<Recording>>();
 
   constructor(session: Session, store: Store) {
@@ -48,7 +48,7 @@ export class Account extends SessionView {
     const id = toHex(row.conversation);
     await this.conversations.delete(row);
     await Promise.all(this.listUnsent(row).map((pending) => this.session.discard(pending.id)));
-    this.recordings.delete(id);
+    for (const draftId of this.recordings.keys()) if (draftId.startsWith(id)) this.recordings.delete(draftId);
     await Promise.all([this.drafts.delete(id), this.draftFiles.delete(id)]);
   }
 

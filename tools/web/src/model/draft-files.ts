@@ -66,9 +66,9 @@ export class DraftFiles {
     return undefined;
   }
 
-  /** Deletes all drafts of a conversation, whichever tab holds them. */
+  /** Deletes all drafts of a conversation and its threads, whichever tab holds them. */
   async delete(conversation: string): Promise<void> {
-    const range = under(`${SUMMARIES}/${conversation}`);
+    const range = { from: `${SUMMARIES}/${conversation}`, to: `${SUMMARIES}/${conversation}~` };
     await Promise.all([...this.held].flatMap(([key, draft]) => (key.startsWith(range.from) ? draft.discard() : [])));
     await this.store.transaction("readwrite", async (transaction) => {
       for (const [key] of await transaction.scan(range)) deleteDraft(transaction, key);

@@ -1,4 +1,4 @@
-// What the user has begun to write in each conversation. It stays on this device, and all its tabs show the same.
+// What the user has begun to write in each conversation and thread. It stays on this device, and all its tabs show the same.
 //
 // The SDK keeps the keys under `app/draft/` when the server ends a session. They therefore hold no one else's text.
 
@@ -9,6 +9,11 @@ import { under } from "./draft-files.ts";
 /** The texts of edits that the server has not accepted yet, by conversation and `seqId`. */
 const EDITS = "app/draft/edit";
 const editKey = (id: string, seqId: bigint) => `${EDITS}/${id}/${String(seqId).padStart(20, "0")}`;
+
+/** A conversation's draft is named by its id, and that of a thread by this. */
+export function nameThreadDraft(conversation: string, root: bigint): string {
+  return `${conversation}.${root}`;
+}
 
 /** The message that the composer replies to or edits. One that is still queued has no `seqId`. */
 export type Subject =
@@ -32,7 +37,10 @@ export class Drafts {
     this.tabs?.addEventListener("message", ({ data: id }: MessageEvent<string>) => {
       Promise.all([this.texts.reload(id), this.subjects.reload(id)]).catch(console.debug);
     });
-    const drop = (range: RecordRange) => void this.dropSubject(range).catch(console.debug);
+    const drop = (range: RecordRange) =>
+      void this.listIds(toHex(range.conversation))
+        .then((ids) => Promise.all(ids.map((id) => this.dropSubject(id, range))))
+        .catch(console.debug);
     const dropAt = (conversation: Uint8Array, seqId: bigint) => drop({ conversation, fromSeq: seqId, toSeq: seqId });
     session.on("record", ({ conversation, recalled }) => recalled && dropAt(conversation, recalled.seqId));
     session.on("update", ({ conversation, seqId, removed }) => removed && dropAt(conversation, seqId));
@@ -62,10 +70,12 @@ export class Drafts {
     await Promise.all([this.setText(id, ""), this.setSubject(id, undefined)]);
   }
 
-  /** Deletes a conversation's draft, and the edits that wait to return to its composer. */
-  async delete(id: string): Promise<void> {
-    await this.store.transaction("readwrite", (transaction) => transaction.delete(under(`${EDITS}/${id}`)));
-    await this.clear(id);
+  /** Deletes the drafts of a conversation and its threads, and the edits that wait to return to them. */
+  async delete(conversation: string): Promise<void> {
+    for (const id of await this.listIds(conversation)) {
+      await this.store.transaction("readwrite", (transaction) => transaction.delete(under(`${EDITS}/${id}`)));
+      await this.clear(id);
+    }
   }
 
   /** Frees the composer, and keeps its edit in the store until `send` has succeeded. After a failure, it returns there. */
@@ -109,9 +119,22 @@ export class Drafts {
     this.tabs = undefined;
   }
 
+  /** Names the draft of a conversation, and the stored ones of its threads. */
+  private async listIds(conversation: string): Promise<string[]> {
+    // "/" is the character after ".".
+    const ranges = ["app/draft", "app/draft/subject", EDITS].map((prefix) => ({
+      from: `${prefix}/${conversation}.`,
+      to: `${prefix}/${conversation}/`,
+    }));
+    const found = await this.store.transaction("readonly", (reader) =>
+      Promise.all(ranges.map((range) => reader.scan(range))),
+    );
+    const ids = found.flat().flatMap(([key]) => key.split("/").filter((part) => part.startsWith(conversation)));
+    return [...new Set([conversation, ...ids])];
+  }
+
   /** A reply would otherwise quote a message that is gone, and an edit would keep its text. */
-  private async dropSubject({ conversation, fromSeq, toSeq }: RecordRange): Promise<void> {
-    const id = toHex(conversation);
+  private async dropSubject(id: string, { fromSeq, toSeq }: RecordRange): Promise<void> {
     const edits = { from: editKey(id, fromSeq), to: editKey(id, toSeq + 1n) };
     if ((await this.store.transaction("readonly", (reader) => reader.scan(edits, { limit: 1 }))).length > 0)
       await this.store.transaction("readwrite", (writer) => writer.delete(edits));

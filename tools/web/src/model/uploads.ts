@@ -18,6 +18,7 @@ export interface Caption {
   text: string;
   mentions?: bigint[];
   replyTo?: Omit<proto.Quote, "$typeName">;
+  thread?: bigint;
 }
 
 export class Uploads {
@@ -49,7 +50,11 @@ export class Uploads {
       );
     let queued = 0;
     for (const group of groupAlbums(prepared)) {
-      const queuing = this.addPrepared(conversation, group, queued === 0 ? caption : { text: "" });
+      const queuing = this.addPrepared(
+        conversation,
+        group,
+        queued === 0 ? caption : { text: "", thread: caption.thread },
+      );
       await queuing.then(
         () => queued++,
         (error) => errors.push(error),

@@ -134,7 +134,7 @@ export class User {
 
   async actOnMessage(text: string, action: string): Promise<void> {
     await this.message(text).getByRole("button", { name: "Message actions" }).click();
-    await this.page.getByRole("menuitem", { name: action }).click();
+    await this.page.getByRole("menuitem", { name: action, exact: true }).click();
   }
 
   async actOnPerson(name: string, action: string): Promise<void> {

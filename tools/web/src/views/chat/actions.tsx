@@ -1,13 +1,14 @@
 // What the user can do with a message: react, reply, copy, forward, pin, edit, report, delete and recall.
 
 import { useSignal } from "@preact/signals";
-import { Copy, Forward, Pencil, Reply, SmilePlus, Trash2, Undo2, Users } from "lucide-preact";
-import { Kind, streamStateOf, toHex, type proto } from "skein-client";
+import { Copy, Forward, MessagesSquare, Pencil, Reply, SmilePlus, Trash2, Undo2, Users } from "lucide-preact";
+import { Kind, streamStateOf, threadOf, toHex, type proto } from "skein-client";
 import { canManage, cutPreview, readText, SYSTEM_USER } from "skein-client/view";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
 import { readDescriptions } from "../../model/descriptions.ts";
+import { showThread } from "../../route.ts";
 import { containsText } from "../../text/matches.ts";
 import { closeDialog, confirmAction, Dialog, openDialog } from "../../ui/dialog.tsx";
 import { SearchField } from "../../ui/form.tsx";
@@ -41,6 +42,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const react = () => pickEmoji(t().moreReactions, anchor, (emoji) => toggleReaction(account, message, emoji));
   const showReactors = () => openDialog(<ReactorsDialog message={message} moderates={active && moderates} />);
   const copy = () => reportFailure(navigator.clipboard.writeText(text).then(() => showToast(t().copied)));
+  const replyInThread = () => showThread(chat.id, threadOf(message) ?? seqId);
   const forward = () => openDialog(<ForwardDialog message={message} />);
   const recall = () =>
     confirmAction(t().recall, t().recallQuestion, () =>
@@ -59,6 +61,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
     items: [
       active && { icon: SmilePlus, label: t().moreReactions, run: react },
       active && { icon: Reply, label: t().reply, run: () => chat.startReply(message) },
+      active && !chat.thread && { icon: MessagesSquare, label: t().replyInThread, run: replyInThread },
       Boolean(message.changes?.reactions.length) && { icon: Users, label: t().whoReacted, run: showReactors },
       text !== "" && isSecureContext && { icon: Copy, label: t().copy, run: copy },
       // A copy would outlive a disappearing message.

@@ -25,19 +25,45 @@ interface Props {
 }
 
 export function Chat({ row }: { row: proto.Conversation }) {
-  const account = useAccount();
   const chat = useChatState(row);
-  const blocked = account.people.contact(row.peer)?.blocked ?? false;
-  const { dragging, dropHandlers } = useFileDrop((files) => row.active && !blocked && offerFiles(chat, files));
+  const { body, dropHandlers } = useChatBody(chat, row);
   return (
     <section class="pane chat" aria-labelledby="chat-title" {...dropHandlers}>
       <Header chat={chat} row={row} />
       <PinBar chat={chat} row={row} />
+      {body}
+    </section>
+  );
+}
+
+/** The inside of the panel that shows a thread. */
+export function Thread({ row, root }: { row: proto.Conversation; root: bigint }) {
+  const account = useAccount();
+  const chat = useMemo(() => new ChatState(account, row, root), []);
+  const { body, dropHandlers } = useChatBody(chat, row);
+  useEffect(() => {
+    chat.showFirstUnread();
+    return () => chat.close();
+  }, []);
+  return (
+    <div class="pane thread" {...dropHandlers}>
+      {body}
+    </div>
+  );
+}
+
+/** The timeline and the composer, and the handlers for the element on which files can be dropped. */
+function useChatBody(chat: ChatState, row: proto.Conversation) {
+  const blocked = useAccount().people.contact(row.peer)?.blocked ?? false;
+  const { dragging, dropHandlers } = useFileDrop((files) => row.active && !blocked && offerFiles(chat, files));
+  const body = (
+    <>
       <TimelineView chat={chat} />
       {row.active && !blocked ? <Composer chat={chat} /> : <ClosedComposer chat={chat} row={row} />}
       {dragging && <div class="drop-target">{t().dropFiles}</div>}
-    </section>
+    </>
   );
+  return { body, dropHandlers };
 }
 
 function useChatState(row: proto.Conversation): ChatState {

@@ -41,20 +41,20 @@ function useDraft(chat: ChatState): ComposedText {
   const account = useAccount();
   const { drafts, session } = account;
   const replyTo = useReply(chat);
-  const text = drafts.text(chat.id);
+  const text = drafts.text(chat.draftId);
   const canSubmit = text.trim() !== "";
-  const setText = (changed: string) => reportFailure(drafts.setText(chat.id, changed));
+  const setText = (changed: string) => reportFailure(drafts.setText(chat.draftId, changed));
 
   async function send(content: string) {
     const { subject } = chat;
-    const extras = { mentions: listMentioned(account, chat, content), replyTo };
+    const extras = { mentions: listMentioned(account, chat, content), replyTo, thread: chat.thread };
     const queuing = session.enqueue(chat.conversation, { kind: Kind.Text, content, extras });
-    reportFailure(drafts.clear(chat.id));
+    reportFailure(drafts.clear(chat.draftId));
     chat.showNewest();
     try {
       await queuing;
     } catch (error) {
-      setText(content + drafts.text(chat.id));
+      setText(content + drafts.text(chat.draftId));
       chat.setSubject(chat.subject ?? subject);
       throw error;
     }
@@ -82,7 +82,7 @@ function useEdit(chat: ChatState): ComposedText | undefined {
     if (!queued) {
       if (!message) throw new UserError(t().editedMessageMissing);
       const edit = { seqId: message.seqId, text };
-      return account.drafts.submitEdit(chat.id, edit, () => editStored(account, chat, message, text));
+      return account.drafts.submitEdit(chat.draftId, edit, () => editStored(account, chat, message, text));
     }
     chat.setSubject();
     try {

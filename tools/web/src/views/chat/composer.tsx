@@ -27,15 +27,16 @@ import { RecordingBar } from "./voice-note.tsx";
 export function Composer({ chat }: { chat: ChatState }) {
   const account = useAccount();
   const { subject } = chat;
+  const label = chat.thread ? t().replyInThread : t().message;
   const editing = subject?.action === "edit";
   const { text, setText, canSubmit, submit } = useComposedText(chat);
-  const recording = useSignal(account.recordings.has(chat.id));
+  const recording = useSignal(account.recordings.has(chat.draftId));
   const { field, attributes, suggestions, insertText } = useTextField(chat, text, onTyped, handleKey);
 
   useLayoutEffect(() => fitHeight(field.current!), [text]);
   useEffect(() => {
     // A side panel that opened together with the conversation keeps the focus.
-    const focusIsTaken = document.activeElement?.closest(".side-panel");
+    const focusIsTaken = !chat.thread && document.activeElement?.closest(".side-panel");
     if (subject || !(usesTouch() || focusIsTaken)) field.current?.focus();
   }, [subject?.action, subject?.seqId, recording.value]);
   useEffect(() => recoverDrafts(account, chat, () => (recording.value = true)), []);
@@ -75,7 +76,7 @@ export function Composer({ chat }: { chat: ChatState }) {
             label={t().attach}
             onClick={() => chooseFiles({ multiple: true }, (files) => offerFiles(chat, files))}
           />
-          <textarea {...attributes} rows={1} aria-label={t().message} placeholder={t().message} onPaste={pasteFiles} />
+          <textarea {...attributes} rows={1} aria-label={label} placeholder={label} onPaste={pasteFiles} />
           <IconButton
             icon={Smile}
             label={t().emoji}

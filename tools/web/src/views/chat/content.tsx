@@ -1,11 +1,12 @@
 // What a message says: its quote, attachments and text.
 
-import { AtSign, Forward, MapPin } from "lucide-preact";
-import { fromBinary, Kind, proto } from "skein-client";
+import { AtSign, Forward, MapPin, MessagesSquare } from "lucide-preact";
+import { fromBinary, Kind, proto, threadOf } from "skein-client";
 import { readText, type Content } from "skein-client/view";
 import { t } from "../../i18n/index.ts";
 import { parseObject } from "../../model/json.ts";
 import type { Origin } from "../../model/saved-pictures.ts";
+import { showMessage, showThread } from "../../route.ts";
 import { RichText } from "../../ui/text.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, summarize } from "../describe.ts";
@@ -23,6 +24,9 @@ interface Props {
 
 export function MessageContent({ chat, message, sender, origin }: Props) {
   const { kind, extras } = message;
+  const root = threadOf(message);
+  // For older apps, the server makes a reply quote its root.
+  const quote = extras?.replyTo?.seqId === root ? undefined : extras?.replyTo;
   return (
     <>
       {(kind === Kind.Forward || kind === Kind.MergedForward) && (
@@ -37,7 +41,8 @@ export function MessageContent({ chat, message, sender, origin }: Props) {
           {t().everyone}
         </span>
       )}
-      {extras?.replyTo && <Quote chat={chat} quote={extras.replyTo} />}
+      {root !== undefined && !chat.thread && <RootQuote chat={chat} root={root} />}
+      {quote && <Quote chat={chat} quote={quote} />}
       {kind === Kind.MergedForward ? (
         <MergedForward chat={chat} content={message.content} origin={origin} />
       ) : (
@@ -94,8 +99,10 @@ function Quote({ chat, quote }: { chat: ChatState; quote: proto.Quote }) {
   const account = useAccount();
   const original = useMessage(chat, quote.seqId);
   const sender = original?.sender ?? quote.sender;
+  const isHere = !chat.thread || (original && threadOf(original) === chat.thread);
+  const show = () => (isHere ? chat.show(quote.seqId, { highlight: true }) : showMessage(chat.id, quote.seqId));
   return (
-    <button class="quote" onClick={() => chat.show(quote.seqId, { highlight: true })}>
+    <button class="quote" onClick={show}>
       {sender !== 0n && (
         <strong class="truncate" dir="auto">
           {describeSender(account, sender, chat.conversation)}
@@ -103,6 +110,20 @@ function Quote({ chat, quote }: { chat: ChatState; quote: proto.Quote }) {
       )}
       <span class="truncate" dir="auto">
         {original ? summarize(account, original) : quote.preview || t().earlierMessage}
+      </span>
+    </button>
+  );
+}
+
+/** A reply stays in its conversation's timeline, where it is read like any message. This leads to its thread. */
+function RootQuote({ chat, root }: { chat: ChatState; root: bigint }) {
+  const account = useAccount();
+  const original = useMessage(chat, root);
+  return (
+    <button class="label root" onClick={() => showThread(chat.id, root)}>
+      <MessagesSquare size={14} />
+      <span class="truncate" dir="auto">
+        {t().labelled(t().thread, original ? summarize(account, original) : t().earlierMessage)}
       </span>
     </button>
   );

@@ -19,6 +19,7 @@ import { openMessageMenu } from "./actions.tsx";
 import { MessageContent } from "./content.tsx";
 import { QueuedActions } from "./queued.tsx";
 import { Reactions } from "./reactions.tsx";
+import { Replies } from "./replies.tsx";
 import type { ChatState } from "./state.ts";
 
 /** Messages of one sender form a run, with one name and avatar, until a pause of this length. */
@@ -45,18 +46,20 @@ export function TimelineRow({ chat, record, previous, followsGap, startsUnread }
   const continuesRun =
     !startsDay &&
     !followsGap &&
+    previous.seqId !== chat.thread &&
     !startsUnread &&
     isMessage(previous) &&
     previous.sender === record.sender &&
     record.sentAtMs - previous.sentAtMs < RUN_PAUSE_MS;
   // Reading the language here also lets the row skip renders in which its properties are unchanged.
-  const { newMessages } = t();
+  const { newMessages, replyCount } = t();
   return (
     <>
       {followsGap && <p class="notice danger">{t().historyGap}</p>}
       {startsDay && <p class="divider">{formatDay(timeMs)}</p>}
       {startsUnread && <p class="divider unread">{newMessages}</p>}
       {isMessage(record) ? <Message chat={chat} record={record} first={!continuesRun} /> : <Notice record={record} />}
+      {record.seqId === chat.thread && <p class="divider">{replyCount(record.thread?.count ?? 0)}</p>}
     </>
   );
 }
@@ -146,6 +149,7 @@ function Message({ chat, record, first }: { chat: ChatState; record: proto.Recor
           {own && !message.removed && <DeliveryMark delivery={chat.timeline.receipts.delivery(message.seqId)} />}
         </span>
         {!message.removed && <Reactions message={message} />}
+        {!chat.thread && message.thread && <Replies chat={chat} root={message.seqId} summary={message.thread} />}
       </div>
       {!message.removed && (
         <IconButton

@@ -11,17 +11,17 @@ export function recoverDrafts(account: Account, chat: ChatState, showRecording: 
   const { drafts, draftFiles, recordings } = account;
   const left = new AbortController();
   async function recoverRecording() {
-    const found = await draftFiles.recover(chat.id, "recording", left.signal);
-    if (!found || recordings.has(chat.id)) return found?.draft.release();
-    recordings.set(chat.id, Promise.resolve(restoreRecording(found)));
+    const found = await draftFiles.recover(chat.draftId, "recording", left.signal);
+    if (!found || recordings.has(chat.draftId)) return found?.draft.release();
+    recordings.set(chat.draftId, Promise.resolve(restoreRecording(found)));
     showRecording();
   }
   async function recoverFiles() {
-    const found = await draftFiles.recover(chat.id, "chosen", left.signal);
+    const found = await draftFiles.recover(chat.draftId, "chosen", left.signal);
     if (!found || dialogIsOpen.value) return found?.draft.release();
     showChosenFiles(chat, found.files, found);
   }
-  for (const recovery of [recoverRecording(), recoverFiles(), drafts.recoverEdit(chat.id)])
+  for (const recovery of [recoverRecording(), recoverFiles(), drafts.recoverEdit(chat.draftId)])
     recovery.catch(console.debug);
   return () => left.abort();
 }

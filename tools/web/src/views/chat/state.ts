@@ -1,16 +1,18 @@
-// The state of the open conversation, which its timeline, messages and composer share.
+// The state of the open conversation or of a thread in it, which its timeline, messages and composer share.
 
 import { signal } from "@preact/signals";
 import { toHex, type PendingMessage, type proto } from "skein-client";
 import { isGroup, readText, Timeline } from "skein-client/view";
 import { describeError } from "../../errors.ts";
 import type { Account } from "../../model/account.ts";
-import type { Drafts, Subject } from "../../model/drafts.ts";
+import { nameThreadDraft, type Drafts, type Subject } from "../../model/drafts.ts";
 import { reportFailure, showToast } from "../../ui/toast.tsx";
 import { Scroller } from "./scroller.ts";
 
 export class ChatState {
   readonly id: string;
+  /** Names the draft, of which each thread has its own. */
+  readonly draftId: string;
   readonly conversation: Uint8Array;
   readonly isGroup: boolean;
   readonly timeline: Timeline;
@@ -23,11 +25,17 @@ export class ChatState {
   readonly openedHit = signal<bigint>();
   private readonly drafts: Drafts;
 
-  constructor(account: Account, row: proto.Conversation) {
+  constructor(
+    account: Account,
+    row: proto.Conversation,
+    /** The root, if this is a thread. */
+    readonly thread?: bigint,
+  ) {
     this.id = toHex(row.conversation);
+    this.draftId = thread ? nameThreadDraft(this.id, thread) : this.id;
     this.conversation = row.conversation;
     this.isGroup = isGroup(row.conversation);
-    this.timeline = new Timeline(account, row.conversation);
+    this.timeline = new Timeline(account, row.conversation, thread);
     this.drafts = account.drafts;
     this.unreadAfter.value = row.unread > 0n ? row.readSeq : undefined;
   }
@@ -38,11 +46,11 @@ export class ChatState {
 
   /** The message that the composer replies to or edits. */
   get subject(): Subject | undefined {
-    return this.drafts.subject(this.id);
+    return this.drafts.subject(this.draftId);
   }
 
   setSubject(subject?: Subject): void {
-    reportFailure(this.drafts.setSubject(this.id, subject));
+    reportFailure(this.drafts.setSubject(this.draftId, subject));
   }
 
   startReply({ seqId, sender }: proto.Record): void {

@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { ArrowDown } from "lucide-preact";
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useEffect, useId, useLayoutEffect, useRef } from "preact/hooks";
 import { isMessage, toHex, type proto } from "skein-client";
 import { type Slice } from "skein-client/view";
 import { describeError, isUnreachable } from "../../errors.ts";
@@ -20,6 +20,7 @@ export function TimelineView({ chat }: { chat: ChatState }) {
   const unreadAfter = chat.unreadAfter.value;
   const slice = timeline.slice.value;
   const content = useRef<HTMLDivElement>(null);
+  const helpId = useId();
   const { following, onScroll } = useViewport(chat, slice, content);
 
   const rows = slice?.rows ?? [];
@@ -36,15 +37,15 @@ export function TimelineView({ chat }: { chat: ChatState }) {
         ref={(element) => void (scroller.element = element)}
         class="timeline"
         role="group"
-        aria-label={t().messages}
-        aria-describedby="timeline-help"
+        aria-label={chat.thread ? t().replies : t().messages}
+        aria-describedby={helpId}
         tabIndex={0}
         onScroll={onScroll}
         onKeyDown={(event) => moveThroughMessages(event, chat)}
       >
         <div ref={content} class="timeline-content">
           <div class="timeline-edge">
-            {slice?.hasOlder === false ? describeStart(rows.length + queued.length) : <PageStatus chat={chat} />}
+            {slice?.hasOlder === false ? describeStart(chat, rows, queued.length) : <PageStatus chat={chat} />}
           </div>
           {rows.map((record, index) => (
             <TimelineRow
@@ -72,7 +73,7 @@ export function TimelineView({ chat }: { chat: ChatState }) {
           )}
         </div>
       </div>
-      <p id="timeline-help" hidden>
+      <p id={helpId} hidden>
         {t().timelineHelp}
       </p>
       {!following && (
@@ -80,7 +81,7 @@ export function TimelineView({ chat }: { chat: ChatState }) {
           icon={ArrowDown}
           label={t().jumpToLatest}
           class="jump-button"
-          count={Number(conversations.row(chat.id)?.unread ?? 0n)}
+          count={chat.thread ? 0 : Number(conversations.row(chat.id)?.unread ?? 0n)}
           onClick={() => chat.showNewest()}
         />
       )}
@@ -88,8 +89,9 @@ export function TimelineView({ chat }: { chat: ChatState }) {
   );
 }
 
-function describeStart(rowCount: number): string {
-  return rowCount === 0 ? t().noMessages : t().chatStart;
+function describeStart({ thread }: ChatState, rows: proto.Record[], queued: number): string {
+  if (thread) return rows[0]?.seqId === thread ? "" : t().rootUnavailable;
+  return rows.length + queued === 0 ? t().noMessages : t().chatStart;
 }
 
 /** Stands for the page beyond an end of the loaded slice. */
@@ -117,7 +119,7 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
   function actOnViewport() {
     const [viewport, slice] = [scroller.measure(), timeline.slice.peek() && shown.current];
     if (!viewport || !slice) {
-      followedConversation.value = undefined;
+      setFollowed(false);
       wasAway.current = slice !== undefined;
       return;
     }
@@ -126,12 +128,17 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
     if (cameBack && timeline.following && slice.rows.some(isUnread)) return chat.showMissed(findReadSeq());
     if (viewport.touchesBottom && !slice.hasNewer) scroller.followBottom();
     following.value = timeline.following = scroller.atBottom && !slice.hasNewer;
-    followedConversation.value = timeline.following ? chat.id : undefined;
+    setFollowed(timeline.following);
     if (timeline.error.peek() === undefined) {
       if (viewport.nearTop && slice.hasOlder) timeline.loadOlder();
       else if (viewport.nearBottom && slice.hasNewer) timeline.loadNewer();
     }
     markRead(timeline.following ? slice.lastSeq : viewport.lastVisibleSeq);
+  }
+
+  /** A thread does not show the conversation's other new messages. */
+  function setFollowed(isFollowed: boolean) {
+    if (!chat.thread) followedConversation.value = isFollowed ? chat.id : undefined;
   }
 
   function findReadSeq(): bigint {
@@ -144,7 +151,7 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
   }
 
   function markRead(seqId: bigint) {
-    if (!attentive.peek() || seqId <= findReadSeq()) return;
+    if (!attentive.peek() || seqId <= findReadSeq() || !timeline.canMarkRead(seqId)) return;
     markedSeq.current = seqId;
     session.markRead(chat.conversation, seqId).catch(console.debug);
   }
@@ -174,7 +181,7 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
     observer.observe(content.current!);
     return () => {
       observer.disconnect();
-      if (followedConversation.peek() === chat.id) followedConversation.value = undefined;
+      if (followedConversation.peek() === chat.id) setFollowed(false);
     };
   }, []);
   useEffect(() => {
@@ -183,7 +190,7 @@ function useViewport(chat: ChatState, slice: Slice | undefined, content: { curre
       if (connection.peek() === undefined && toHex(conversation) === chat.id) wasAway.current = true;
     });
   }, []);
-  useEffect(actOnViewport, [attentive.value, timeline.error.value]);
+  useEffect(actOnViewport, [attentive.value, timeline.error.value, chat.thread && conversations.row(chat.id)]);
   return { following: following.value, onScroll };
 }
 

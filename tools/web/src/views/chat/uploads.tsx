@@ -51,8 +51,8 @@ export function UploadList({ chat }: { chat: ChatState }) {
 function SendFilesDialog({ chat, files, recovered }: { chat: ChatState; files: File[]; recovered?: Recovered }) {
   const account = useAccount();
   const isEditing = chat.subject?.action === "edit";
-  const caption = useSignal(recovered?.details.caption ?? (isEditing ? "" : account.drafts.text(chat.id)));
-  const draft = useMemo(() => recovered?.draft ?? account.draftFiles.create(chat.id, "chosen"), []);
+  const caption = useSignal(recovered?.details.caption ?? (isEditing ? "" : account.drafts.text(chat.draftId)));
+  const draft = useMemo(() => recovered?.draft ?? account.draftFiles.create(chat.draftId, "chosen"), []);
   useLayoutEffect(() => {
     if (!recovered) draft.save(files, { caption: caption.value });
     return () => void draft.discard();
@@ -78,8 +78,9 @@ function SendFilesDialog({ chat, files, recovered }: { chat: ChatState; files: F
       text,
       mentions: listMentioned(account, chat, text),
       replyTo,
+      thread: chat.thread,
     });
-    if (!isEditing) reportFailure(account.drafts.clear(chat.id));
+    if (!isEditing) reportFailure(account.drafts.clear(chat.draftId));
     await draft.discard();
     if (errors.length > 0) showToast(describeError(errors[0]));
     chat.showNewest();

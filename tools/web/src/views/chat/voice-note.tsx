@@ -22,8 +22,8 @@ export function RecordingBar({ chat, onDone }: { chat: ChatState; onDone: () => 
   const recorder = useSignal<Recording>();
   const elapsedMs = useSignal(0);
   useEffect(() => {
-    const starting = recordings.get(chat.id) ?? Recorder.start(() => draftFiles.create(chat.id, "recording"));
-    recordings.set(chat.id, starting);
+    const starting = recordings.get(chat.draftId) ?? Recorder.start(() => draftFiles.create(chat.draftId, "recording"));
+    recordings.set(chat.draftId, starting);
     starting.then((started) => (recorder.value = started), close);
     reportFailure(starting);
     bar.current?.querySelector("button")?.focus();
@@ -35,15 +35,19 @@ export function RecordingBar({ chat, onDone }: { chat: ChatState; onDone: () => 
   }, []);
 
   function close() {
-    recordings.get(chat.id)?.then(({ draft }) => draft.discard(), console.debug);
-    recordings.delete(chat.id);
+    recordings.get(chat.draftId)?.then(({ draft }) => draft.discard(), console.debug);
+    recordings.delete(chat.draftId);
     onDone();
   }
 
   async function send(recording: Recording) {
     recorder.value = undefined;
     try {
-      await uploads.addPrepared(chat.conversation, [await recording.finish()], { text: "", replyTo });
+      await uploads.addPrepared(chat.conversation, [await recording.finish()], {
+        text: "",
+        replyTo,
+        thread: chat.thread,
+      });
     } catch (error) {
       // The user can send it again once the queue has room.
       recorder.value = recording;

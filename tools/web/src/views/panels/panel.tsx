@@ -5,8 +5,9 @@ import { X } from "lucide-preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { toHex, type proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
-import { navigate, type Panel } from "../../route.ts";
+import { navigate, parseThread, type Panel } from "../../route.ts";
 import { IconButton } from "../../ui/button.tsx";
+import { Thread } from "../chat/chat.tsx";
 import { Details } from "./details.tsx";
 import { ChatSearch } from "./search.tsx";
 
@@ -20,14 +21,17 @@ export function SidePanel({ row, panel, query }: { row: proto.Conversation; pane
     // On a narrow screen, the opener can take the focus only once the panel no longer covers it.
     return () => queueMicrotask(() => document.activeElement === document.body && opener?.focus());
   }, []);
-  const title = panel === "details" ? t().details : t().searchInChat;
+  const root = parseThread(panel);
+  const title = root ? t().thread : panel === "details" ? t().details : t().searchInChat;
   return (
     <section ref={element} class="pane side-panel" aria-label={title}>
       <div class="pane-header">
         <h1>{title}</h1>
         <IconButton icon={X} label={t().close} onClick={() => navigate({ conversation: toHex(row.conversation) })} />
       </div>
-      {panel === "details" ? <Details row={row} /> : <ChatSearch conversation={row.conversation} typed={query} />}
+      {root !== undefined && <Thread row={row} root={root} />}
+      {panel === "details" && <Details row={row} />}
+      {panel === "search" && <ChatSearch conversation={row.conversation} typed={query} />}
     </section>
   );
 }
