@@ -33,12 +33,13 @@ class Device:
         self.node = node
         self.link.connect_to(node.tcp_port, node.http_port)
 
-    def start(self, command: list[str]) -> None:
+    def start(self, command: list[str], newest_only: bool = False) -> None:
         self.link.reset_counts()
         self.driver = Driver(command, self.store.with_suffix(".log"))
         places = {"store": str(self.store), "tcp": self.link.tcp_address, "http": self.link.http_url}
         expiry = {"access_expires_ms": int(self.tokens["access_expires_ms"])}
-        self.driver.write({"command": "open", "new_sign_in": self.has_new_sign_in} | places | self.tokens | expiry)
+        options = {"new_sign_in": self.has_new_sign_in, "newest_only": newest_only}
+        self.driver.write({"command": "open"} | options | places | self.tokens | expiry)
         self.has_new_sign_in = False
 
     def kill(self) -> None:

@@ -20,6 +20,7 @@ import skein.DeliveryStatus
 import skein.FileTokenStorage
 import skein.MessageKind
 import skein.OutgoingFile
+import skein.OutgoingMessage
 import skein.QueueChange
 import skein.SessionTokens
 import skein.SkeinClient
@@ -50,7 +51,7 @@ private suspend fun startClient(open: JsonObject): SkeinClient {
         server = open.text("tcp"),
         storePath = File(open.text("store"), "store.sqlite").path,
         deviceName = "conformance",
-        downloadsAllHistory = true,
+        downloadsAllHistory = open["newest_only"]?.asBoolean != true,
         keepsEarlyEvents = true,
         reconnectDelayMaxMs = 1000,
     )
@@ -74,13 +75,14 @@ private fun tokensOf(open: JsonObject) = SessionTokens(
 /** Runs a command, and returns the event that answers it. */
 private suspend fun SkeinClient.runCommand(command: JsonObject): Event = when (val name = command.text("command")) {
     "send" -> {
-        sendText(command.text("conversation"), command.text("text"))
+        send(command.text("conversation"), OutgoingMessage(command.text("text"), thread = findRoot(command)?.seq))
         event("queued")
     }
 
     "send_file" -> {
         val file = OutgoingFile(command.text("path"), command.text("content_type"))
-        sendFile(command.text("conversation"), file, command.text("text"))
+        val message = OutgoingMessage(command.text("text"), files = listOf(file), thread = findRoot(command)?.seq)
+        send(command.text("conversation"), message)
         event("queued")
     }
 
@@ -92,6 +94,15 @@ private suspend fun SkeinClient.runCommand(command: JsonObject): Event = when (v
     "list_senders" -> event("senders", "names" to stored(command).map { it.sender.displayName })
 
     "list_read" -> event("read", "texts" to stored(command).filter { it.status == DeliveryStatus.READ }.map { it.text })
+
+    "list_threads" -> {
+        val threads = messages(command.text("conversation"), limit = Int.MAX_VALUE).mapNotNull { root ->
+            root.thread?.let { mapOf("root" to root.text, "count" to it.replyCount, "newest_seq" to it.newestSeq) }
+        }
+        event("threads", "threads" to threads)
+    }
+
+    "read_thread" -> event("thread", "texts" to readReplies(checkNotNull(findRoot(command))))
 
     "list_queue" -> {
         val (waiting, failed) = queuedMessages(command.text("conversation")).partition { it.refusal == null }
@@ -119,6 +130,14 @@ private suspend fun SkeinClient.runCommand(command: JsonObject): Event = when (v
 
 private suspend fun SkeinClient.stored(command: JsonObject) =
     messages(command.text("conversation"), limit = Int.MAX_VALUE).filter(::isReported)
+
+private suspend fun SkeinClient.findRoot(command: JsonObject) =
+    command["root"]?.let { root -> stored(command).first { it.text == root.asString } }
+
+private suspend fun SkeinClient.readReplies(message: ChatMessage, beforeSeq: Long? = null): List<String> {
+    val page = readThread(message.conversation, message.threadRoot ?: message.seq, beforeSeq, limit = 2)
+    return page.nextBeforeSeq?.let { readReplies(message, it) }.orEmpty() + page.replies.map { it.text }
+}
 
 private suspend fun SkeinClient.changeQueued(command: JsonObject, change: suspend (Long) -> Boolean): Event {
     val id = queuedMessages(command.text("conversation")).find { it.text == command.text("text") }?.queueId

@@ -14,6 +14,7 @@ import skein.OutgoingMessage
 import skein.SkeinClient
 import skein.eventFlow
 import skein.liveConversations
+import skein.liveThread
 import skein.liveTimeline
 import kotlin.test.assertEquals
 import kotlin.test.assertFalse
@@ -42,6 +43,26 @@ val messageTests = listOf(
         assertEquals("edited" to listOf(ada.id), reply.replyTo?.preview to reply.mentions)
         ada.recall(chat, sent.seq)
         assertEquals("", other.awaitMessage { it.seq == sent.seq && it.isRemoved }.text)
+    },
+    Test("a thread shows its root, its replies and the queued ones, and nothing else") {
+        val (ada, lin, chat) = newChat()
+        val timeline = watch(lin.liveTimeline(chat).snapshots)
+        ada.sendText(chat, "root")
+        val root = timeline.awaitMessage { it.text == "root" }.seq
+        ada.send(chat, OutgoingMessage("first", thread = root))
+        ada.sendText(chat, "other")
+        timeline.awaitMessage { it.text == "other" }
+        lin.suspendAndWait()
+        lin.send(chat, OutgoingMessage("second", thread = root))
+        lin.sendText(chat, "another")
+        val shown = lin.liveThread(chat, root).snapshots.first().messages
+        assertEquals(listOf("root" to null, "first" to root, "second" to root), shown.map { it.text to it.threadRoot })
+
+        lin.resume()
+        assertEquals(lin.id, timeline.awaitMessage { it.thread?.replyCount == 2 }.thread?.newestSender?.id)
+        val page = ada.readThread(chat, root, limit = 1)
+        assertEquals(2 to listOf("second"), page.root?.thread?.replyCount to page.replies.map { it.text })
+        assertEquals(listOf("first"), ada.readThread(chat, root, page.nextBeforeSeq).replies.map { it.text })
     },
     Test("the list follows unread counts and settings, and the sender sees the receipt") {
         val (ada, lin, chat) = newChat()

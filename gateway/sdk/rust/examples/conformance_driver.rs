@@ -13,8 +13,8 @@ use skein_client::store::{
     Client, NewFile, Page, QueueChange, QueueId, QueuedMessage, Store, StoreError, Update, Updates,
 };
 use skein_client::{
-    Backlog, ConversationId, Error, Event, Options, Record, RecordKind, RefreshingTokens, SessionOptions, TimeMs,
-    Tokens, User, UserId,
+    Backlog, ConversationId, Error, Event, HistoryQuery, Options, Outgoing, Record, RecordKind, RefreshingTokens,
+    SeqId, SessionOptions, TimeMs, Tokens, User, UserId,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -29,6 +29,8 @@ struct Open {
     name: String,
     #[serde(default)]
     new_sign_in: bool,
+    #[serde(default)]
+    newest_only: bool,
     #[serde(flatten)]
     tokens: TokenPair,
 }
@@ -44,13 +46,15 @@ struct TokenPair {
 #[derive(Deserialize)]
 #[serde(tag = "command", rename_all = "snake_case")]
 enum Command {
-    Send { conversation: String, text: String },
-    SendFile { conversation: String, path: PathBuf, content_type: String, text: String },
+    Send { conversation: String, text: String, root: Option<String> },
+    SendFile { conversation: String, path: PathBuf, content_type: String, text: String, root: Option<String> },
     List { conversation: String },
     ListConversations,
     ListQueue { conversation: String },
     ListSenders { conversation: String },
     ListRead { conversation: String },
+    ListThreads { conversation: String },
+    ReadThread { conversation: String, root: String },
     EditQueued { conversation: String, text: String, new_text: String },
     CancelQueued { conversation: String, text: String },
     RetryQueued { conversation: String, text: String },
@@ -86,7 +90,7 @@ fn start_client(open: Open) -> Result<(Client, Updates), Failure> {
         .try_on_refresh(move |tokens| save_tokens(&token_file, tokens).map_err(|error| error.to_string()));
     let options = SessionOptions {
         device: "conformance".into(),
-        backlog: Backlog::All,
+        backlog: if open.newest_only { Backlog::Newest } else { Backlog::All },
         backoff_max: Duration::from_secs(1),
         ..SessionOptions::default()
     };
@@ -115,14 +119,17 @@ fn save_tokens(file: &Path, tokens: &Tokens) -> std::io::Result<()> {
 /// Runs a command, and returns the event that answers it.
 async fn run_command(client: &Client, command: Command) -> Result<Value, Failure> {
     match command {
-        Command::Send { conversation, text } => {
-            let conversation = parse_conversation(&conversation)?;
-            client.send_text(conversation, &text).await?;
+        Command::Send { conversation, text, root } => {
+            let message = Outgoing::text(parse_conversation(&conversation)?, text, client.store().clock()?);
+            let root = find_root(client.store(), message.conversation, root)?;
+            client.send_in_thread(message, root, Vec::new()).await?;
             Ok(json!({"event": "queued"}))
         }
-        Command::SendFile { conversation, path, content_type, text } => {
-            let conversation = parse_conversation(&conversation)?;
-            client.send_file(conversation, NewFile::new(path, content_type), &text).await?;
+        Command::SendFile { conversation, path, content_type, text, root } => {
+            let file = NewFile::new(path, content_type);
+            let message = file.message(parse_conversation(&conversation)?, &text, client.store().clock()?);
+            let root = find_root(client.store(), message.conversation, root)?;
+            client.send_in_thread(message, root, vec![file]).await?;
             Ok(json!({"event": "queued"}))
         }
         Command::List { conversation } => {
@@ -149,6 +156,14 @@ async fn run_command(client: &Client, command: Command) -> Result<Value, Failure
         }
         Command::ListRead { conversation } => {
             Ok(json!({"event": "read", "texts": list_read(client.store(), &conversation)?}))
+        }
+        Command::ListThreads { conversation } => {
+            Ok(json!({"event": "threads", "threads": list_threads(client.store(), &conversation)?}))
+        }
+        Command::ReadThread { conversation, root } => {
+            let conversation = parse_conversation(&conversation)?;
+            let root = find_root(client.store(), conversation, Some(root))?;
+            Ok(json!({"event": "thread", "texts": read_thread(client, conversation, root).await?}))
         }
         Command::EditQueued { conversation, text, new_text } => {
             let id = find_queued(client.store(), &conversation, &text)?;
@@ -179,6 +194,37 @@ fn list_read(store: &Store, conversation: &str) -> Result<Vec<String>, Failure> 
     let (user, messages) = (store.user()?.map(|user| user.id), list_messages(store, conversation)?);
     let own = messages.iter().filter(|message| Some(message.sender) == user && Some(message.seq_id) <= read);
     Ok(own.filter_map(text_or_caption).map(String::from).collect())
+}
+
+/// Returns the seq_id of the stored message that names a thread by its text, or 0 without a text.
+fn find_root(store: &Store, conversation: ConversationId, text: Option<String>) -> Result<SeqId, Failure> {
+    let Some(text) = text else { return Ok(SeqId(0)) };
+    let messages = store.messages(conversation, Page::Newest, u32::MAX)?;
+    let found = messages.iter().find(|message| text_or_caption(message) == Some(text.as_str()));
+    Ok(found.ok_or("the store lacks the message")?.seq_id)
+}
+
+fn list_threads(store: &Store, conversation: &str) -> Result<Vec<Value>, Failure> {
+    let mut threads = Vec::new();
+    for message in store.messages(parse_conversation(conversation)?, Page::Newest, u32::MAX)? {
+        if let Some(thread) = store.thread_summary(message.conversation, message.seq_id)? {
+            let root = text_or_caption(&message).unwrap_or_default();
+            threads.push(json!({"root": root, "count": thread.count, "newest_seq": thread.newest.0}));
+        }
+    }
+    Ok(threads)
+}
+
+async fn read_thread(client: &Client, conversation: ConversationId, seq: SeqId) -> Result<Vec<String>, Failure> {
+    let root = client.store().thread_root(conversation, seq)?.unwrap_or(seq);
+    let (mut texts, mut next) = (Vec::new(), Some(SeqId(0)));
+    while let Some(from) = next {
+        let query = HistoryQuery { conversation, from, to: SeqId(0), limit: 2, newest_first: false };
+        let page = client.read_thread(root, query).await?.replies;
+        texts.extend(page.records.iter().filter_map(text_or_caption).map(String::from));
+        next = page.next_from;
+    }
+    Ok(texts)
 }
 
 /// Returns the id of the queued message with this text, or else one that no message has.

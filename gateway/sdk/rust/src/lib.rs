@@ -120,6 +120,7 @@ pub use types::{
     SendOutcome, Step, Stored, Tokens, User,
 };
 pub use types::{Head, Interest, Signal, SignalKind, StreamPiece, StreamSnapshot, StreamState};
+pub use types::{ThreadPage, ThreadRoots, ThreadSummary, ThreadedPage};
 
 // Re-export the types from Skein's other crates that this API uses, so that a program needs no other Skein dependency.
 pub use skein_ids::{

@@ -60,6 +60,24 @@ def check_senders(world: World, user: str, names: str, name: str | None) -> None
     await_texts(lambda: world.driver(user).ask(command, "senders")["names"], expand(names))
 
 
+@step(r"(\w+) shows the threads (.+?)" + IN_CONVERSATION)
+def check_threads(world: World, user: str, threads: str, name: str | None) -> None:
+    conversation = world.conversation(name).id
+
+    def read() -> list[str]:
+        shown = world.driver(user).ask({"command": "list_threads", "conversation": conversation}, "threads")["threads"]
+        texts = {int(found["seq_id"]): found["content"] for found in world.api.messages(user, conversation)}
+        return [f"{one['root'] or 'removed'}:{one['count']}:{texts.get(int(one['newest_seq']))}" for one in shown]
+
+    await_texts(read, expand(threads))
+
+
+@step(r"(\w+) finds (.+?) under (\w+)" + IN_CONVERSATION)
+def check_replies(world: World, user: str, texts: str, root: str, name: str | None) -> None:
+    command = {"command": "read_thread", "conversation": world.conversation(name).id, "root": root}
+    await_texts(lambda: world.driver(user).ask(command, "thread")["texts"], expand(texts))
+
+
 @step(r"(\w+) shows (.+?) as read" + IN_CONVERSATION)
 def check_read(world: World, user: str, texts: str, name: str | None) -> None:
     command = {"command": "list_read", "conversation": world.conversation(name).id}

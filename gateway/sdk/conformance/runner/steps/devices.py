@@ -9,20 +9,20 @@ from link import Lane
 from waiting import Failure, NotYet, eventually
 from world import World
 
-from .syntax import IN_CONVERSATION, expand, step
+from .syntax import IN_CONVERSATION, UNDER_ROOT, expand, step
 
 FILE_TYPE = "application/pdf"
 TOKEN_PREFIX_CHARS = 32
 SEND_INTERVAL_SECONDS = 0.05
 
 
-@step(r"start (\w+)(?: on node (\d+))?")
-def start_driver(world: World, user: str, number: str | None) -> None:
+@step(r"start (\w+)(?: on node (\d+))?( with only the newest messages)?")
+def start_driver(world: World, user: str, number: str | None, newest_only: str | None = None) -> None:
     device = world.device(user)
     if number:
         device.connect_to(world.node(number))
     device.tokens = device.tokens or world.api.login(user)
-    device.start(world.driver_command)
+    device.start(world.driver_command, newest_only is not None)
 
 
 @step(r"start (\w+) with the pages that hold (\w+) damaged")
@@ -61,11 +61,12 @@ def replace_device(world: World, user: str) -> None:
     world.device(user).predecessor_bytes = old.link.carried_bytes
 
 
-@step(r"(\w+) sends (.+?)" + IN_CONVERSATION)
-def send_messages(world: World, user: str, texts: str, name: str | None) -> None:
+@step(r"(\w+) sends (.+?)" + UNDER_ROOT + IN_CONVERSATION)
+def send_messages(world: World, user: str, texts: str, root: str | None, name: str | None) -> None:
     driver = world.driver(user)
     for text in expand(texts):
-        driver.write({"command": "send", "conversation": world.conversation(name).id, "text": text})
+        message = {"conversation": world.conversation(name).id, "text": text} | ({"root": root} if root else {})
+        driver.write({"command": "send"} | message)
     for _ in expand(texts):
         driver.take_event("queued")
 
@@ -75,18 +76,18 @@ def send_during_splits(world: World, user: str, texts: str, name: str | None) ->
     with ThreadPoolExecutor(1) as pool:
         splits = pool.submit(world.cluster.administer, "cluster", "split", "--all", "--wait")
         for text in expand(texts):
-            send_messages(world, user, text, name)
+            send_messages(world, user, text, None, name)
             wait([splits], SEND_INTERVAL_SECONDS)
         splits.result()
 
 
-@step(r"(\w+) queues a file of (\d+) bytes as (\w+)" + IN_CONVERSATION)
-def send_file(world: World, user: str, size: str, caption: str, name: str | None) -> None:
+@step(r"(\w+) queues a file of (\d+) bytes as (\w+)" + UNDER_ROOT + IN_CONVERSATION)
+def send_file(world: World, user: str, size: str, caption: str, root: str | None, name: str | None) -> None:
     # The caption comes first, so that a search of the store's files for it also finds a copy of the file.
     world.files[caption] = (caption.encode() * 3 + random.Random(caption).randbytes(int(size)))[: int(size)]
     path = world.directory / "attachment.pdf"
     path.write_bytes(world.files[caption])
-    message = {"conversation": world.conversation(name).id, "text": caption}
+    message = {"conversation": world.conversation(name).id, "text": caption} | ({"root": root} if root else {})
     world.driver(user).write({"command": "send_file", "path": str(path), "content_type": FILE_TYPE} | message)
     world.driver(user).take_event("queued")
     path.unlink()

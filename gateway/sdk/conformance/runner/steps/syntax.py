@@ -9,6 +9,7 @@ from world import World
 
 Step = TypeVar("Step", bound=Callable[..., None])
 STEPS: list[tuple[re.Pattern[str], Callable[..., None]]] = []
+UNDER_ROOT = r"(?: under (\w+))?"
 IN_CONVERSATION = r"(?: in (\w+))?"
 
 

@@ -66,6 +66,15 @@ def post_reply(world: World, user: str, quoted: str, text: str, name: str | None
     world.api.call(user, "message.send", {"messages": [message]})
 
 
+@step(r"(\w+) replies to (\w+) with (.+?)" + IN_CONVERSATION)
+def post_in_thread(world: World, user: str, root: str, texts: str, name: str | None) -> None:
+    target = find_position(world, user, root, name)
+    reply = {"conversation": target["conversation"], "extras": {"thread": target["seq_id"]}}
+    messages = [reply | {"content": text} for text in expand(texts)]
+    if refusals := world.api.call(user, "message.send", {"messages": messages})["refusals"]:
+        raise Failure(f"the reply was refused: {refusals[0]}")
+
+
 @step(r"(\w+) reads (\w+)" + IN_CONVERSATION)
 def mark_read(world: World, user: str, text: str, name: str | None) -> None:
     world.api.call(user, "receipt.read", {"moves": [find_position(world, user, text, name)]})

@@ -19,7 +19,7 @@ impl SkeinClient {
     #[uniffi::method(default(page_size = 50))]
     pub fn observe_timeline(&self, conversation: String, page_size: i32) -> Result<TimelineObserver, SkeinError> {
         let page_size = parse_count("pageSize", page_size, 1..=Window::PAGE_SIZE_MAX)?;
-        Ok(TimelineObserver::open(&self.device, parse_conversation(&conversation)?, page_size))
+        Ok(TimelineObserver::open(&self.device, Window::newest(parse_conversation(&conversation)?, page_size)))
     }
 
     /// Returns the newest stored messages of a conversation, or those before `beforeSeq`, oldest first. Queued messages

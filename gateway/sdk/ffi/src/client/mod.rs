@@ -20,6 +20,7 @@ mod sign_in;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod threads;
 
 use std::sync::Arc;
 

@@ -99,8 +99,9 @@ impl SkeinClient {
 
 async fn enqueue(device: Arc<Device>, to: ConversationId, message: OutgoingMessage) -> Result<i64, SkeinError> {
     let client = device.running_client()?;
+    let thread = message.thread.map(parse_seq).transpose()?.unwrap_or_default();
     let (message, files) = device.read(move |view| compose(view, to, message)).await?;
-    Ok(client.send_with_files(message, files).await?.into())
+    Ok(client.send_in_thread(message, thread, files).await?.into())
 }
 
 async fn wait_until_sent(device: Arc<Device>) -> Result<(), SkeinError> {

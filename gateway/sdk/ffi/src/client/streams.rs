@@ -6,7 +6,7 @@ use skein_client::{Extras, StreamWriter};
 
 use super::SkeinClient;
 use super::send::quote;
-use crate::convert::{parse_conversation, parse_users};
+use crate::convert::{parse_conversation, parse_seq, parse_users};
 use crate::error::SkeinError;
 use crate::records::{signed, signed_count};
 
@@ -20,21 +20,24 @@ pub struct MessageWriter {
 #[uniffi::export]
 impl SkeinClient {
     /// Starts a text message that readers see grow. Only a bot may do so. The arguments are those of `OutgoingMessage`.
-    #[uniffi::method(default(reply_to = None, mentions = [], extra = ""))]
+    #[uniffi::method(default(reply_to = None, mentions = [], extra = "", thread = None))]
     pub async fn open_stream(
         &self,
         conversation: String,
         reply_to: Option<i64>,
         mentions: Vec<String>,
         extra: String,
+        thread: Option<i64>,
     ) -> Result<Arc<MessageWriter>, SkeinError> {
         let conversation = parse_conversation(&conversation)?;
         let mentions = parse_users(&mentions)?.into_iter().map(|user| user.0).collect();
+        let thread = thread.map(parse_seq).transpose()?.unwrap_or_default();
         let open = self.device.run(move |device| async move {
             let reply_to =
                 device.read(move |view| reply_to.map(|seq| quote(view, conversation, seq)).transpose()).await?;
+            let root = device.read(move |view| view.find_root(conversation, thread)).await?;
             let extras = Extras { reply_to, mentions, extra, ..Extras::default() };
-            let writer = device.connected_client().await?.open_stream(conversation, extras).await?;
+            let writer = device.connected_client().await?.open_stream_in_thread(conversation, root, extras).await?;
             Ok(Arc::new(MessageWriter { writer }))
         });
         open.await

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use skein_client::ConversationId;
 
 use super::Feed;
 use crate::convert::parse_seq;
@@ -15,7 +14,8 @@ use crate::view::{View, Window};
 /// Maximum number of requests in one call of `load_older`. A page can have only edits and reactions.
 const HISTORY_PAGES_MAX: usize = 10;
 
-/// Follows a conversation. It begins with the newest page of messages, and shows up to 500 once it has been moved.
+/// Follows a conversation or a thread. It begins with the newest page of messages, and shows up to 500 once it has been
+/// moved.
 #[derive(uniffi::Object)]
 pub struct TimelineObserver {
     feed: Feed<TimelineSnapshot>,
@@ -60,7 +60,7 @@ impl TimelineObserver {
     /// Returns to the newest page, and follows it as messages arrive.
     pub fn show_newest(&self) {
         let from = self.begin_jump();
-        self.finish_move(from, Window::newest(from.window.conversation, from.window.page_size));
+        self.finish_move(from, from.window.at_end());
     }
 
     /// Ends the observation.
@@ -70,10 +70,10 @@ impl TimelineObserver {
 }
 
 impl TimelineObserver {
-    pub(crate) fn open(device: &Arc<Device>, conversation: ConversationId, page_size: u32) -> TimelineObserver {
-        let position = Arc::new(Mutex::new(Position { window: Window::newest(conversation, page_size), jumps: 0 }));
+    pub(crate) fn open(device: &Arc<Device>, window: Window) -> TimelineObserver {
+        let position = Arc::new(Mutex::new(Position { window, jumps: 0 }));
         let shared = position.clone();
-        let feed = Feed::new(device, Some(device.focus_on_conversation(conversation)), move |view| {
+        let feed = Feed::new(device, Some(device.focus_on_conversation(window.conversation)), move |view| {
             let window = shared.lock().window;
             view.timeline(window)
         });
@@ -110,13 +110,15 @@ impl TimelineObserver {
 async fn find_older(device: Arc<Device>, window: Window) -> Result<Window, SkeinError> {
     let window = device.read(move |view| Ok(window.anchored(view.store)?)).await?;
     for _ in 0..HISTORY_PAGES_MAX {
-        let read = device.read(move |view| Ok((window.older(view.store)?, view.store.has_older(window.conversation)?)));
+        let read = device.read(move |view| Ok((window.older(view.store)?, window.has_older_on_server(view.store)?)));
         let (older, has_server_more) = read.await?;
         if older.is_some() || !has_server_more {
             return Ok(older.unwrap_or(window));
         }
         let client = device.connected_client().await?;
-        client.load_older(window.conversation, window.page_size).await?;
+        // A thread is only a part of the history, so it needs larger steps.
+        let limit = if window.thread.is_some() { Window::PAGE_SIZE_MAX } else { window.page_size };
+        client.load_older(window.conversation, limit).await?;
     }
     Ok(window)
 }

@@ -3,7 +3,8 @@
 use skein_client::{ReactionCount, ReaderPage, RecordKind, Refusal, StreamState};
 
 use super::{
-    FileAttachment, FileProgress, GroupNotice, OutgoingFile, PendingFile, UserSummary, signed_count, to_strings,
+    FileAttachment, FileProgress, GroupNotice, MessageThread, OutgoingFile, PendingFile, UserSummary, signed_count,
+    to_strings,
 };
 
 /// A message in its newest version: one of the history, or one that waits in the send queue.
@@ -67,6 +68,12 @@ pub struct ChatMessage {
     /// Set if this is a queued edit, which a restore has lost. `retry` applies it to the message with this `seq`.
     #[uniffi(default = None)]
     pub edit_of: Option<i64>,
+    /// The `seq` of the root, if this message is a reply in a thread.
+    #[uniffi(default = None)]
+    pub thread_root: Option<i64>,
+    /// Set if this message has replies, even after it is removed.
+    #[uniffi(default = None)]
+    pub thread: Option<MessageThread>,
 }
 
 /// The result of editing or cancelling a queued message.
@@ -196,6 +203,9 @@ pub struct OutgoingMessage {
     /// Text that lists and notifications show in place of the content.
     #[uniffi(default = None)]
     pub preview: Option<String>,
+    /// The `seq` of a root, or of a stored reply, to make this message a reply in that thread.
+    #[uniffi(default = None)]
+    pub thread: Option<i64>,
 }
 
 /// The kinds that a client can send.

@@ -11,6 +11,7 @@ mod message;
 mod people;
 mod search;
 mod state;
+mod thread;
 
 pub use conversation::{ConversationList, ConversationSummary, TimelineSnapshot};
 pub use device::{DeviceKind, SignedInDevice, WebPushProvider};
@@ -24,6 +25,7 @@ pub use message::{
 pub use people::{ContactEntry, NamedUsers, UserPresence, UserProfile, UserSummary};
 pub use search::{MessageSearchHit, MessageSearchPage};
 pub use state::ConnectionState;
+pub use thread::{MessageThread, MessageThreadPage};
 
 use skein_client::{TimeMs, avatar_media};
 

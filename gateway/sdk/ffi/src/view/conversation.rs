@@ -41,6 +41,7 @@ impl View<'_> {
         let mut messages = self.messages(&stretch.records)?;
         let stored: BTreeSet<&str> = messages.iter().map(|message| message.id.as_str()).collect();
         queued.retain(|message| !stretch.has_newer && !stored.contains(message.id.as_str()));
+        queued.retain(|message| window.thread.is_none_or(|root| message.thread_root == Some(signed(root.0))));
         messages.append(&mut queued);
         Ok(TimelineSnapshot {
             conversation: self.conversation(window.conversation)?,

@@ -55,6 +55,7 @@ impl View<'_> {
             refusal: queued.refusal.map(SendRefusal::from).map(describe),
             can_change_queued: queued.is_editable,
             edit_of: queued.edit_of.map(|seq| signed(seq.0)),
+            thread_root: queued.thread.map(|root| signed(root.0)),
             pending_files: PendingFile::pair(queued.files),
             ..message
         })
@@ -98,6 +99,8 @@ impl View<'_> {
             files: files.unwrap_or_default(),
             can_change_queued: false,
             edit_of: None,
+            thread_root: self.store.thread_root(record.conversation, record.seq_id)?.map(|root| signed(root.0)),
+            thread: self.thread_of(record)?,
         })
     }
 

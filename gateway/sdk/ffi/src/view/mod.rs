@@ -6,6 +6,7 @@ mod conversation;
 mod message;
 mod notice;
 mod people;
+mod thread;
 mod window;
 
 use std::collections::{BTreeMap, BTreeSet};

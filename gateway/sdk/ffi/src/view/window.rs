@@ -1,4 +1,4 @@
-//! Selects the stretch of a conversation's stored history that a timeline shows.
+//! Selects the stretch of a conversation's stored history, or of one of its threads, that a timeline shows.
 //!
 //! A window begins as the newest page. Once it is moved, it keeps its first message while new ones arrive, so that
 //! nothing disappears under a user who has scrolled up.
@@ -12,6 +12,8 @@ const WINDOW_MESSAGES_MAX: u32 = 500;
 #[derive(Clone, Copy)]
 pub(crate) struct Window {
     pub conversation: ConversationId,
+    /// If set, the window has only this root and its replies.
+    pub thread: Option<SeqId>,
     pub page_size: u32,
     /// The position at which the window begins. `None` selects the newest page.
     first: Option<SeqId>,
@@ -29,13 +31,30 @@ impl Window {
     pub(crate) const PAGE_SIZE_MAX: u32 = 200;
 
     pub(crate) fn newest(conversation: ConversationId, page_size: u32) -> Window {
-        Window { conversation, page_size, first: None }
+        Window { conversation, thread: None, page_size, first: None }
+    }
+
+    pub(crate) fn in_thread(self, root: SeqId) -> Window {
+        Window { thread: Some(root), ..self }
+    }
+
+    /// Returns to the newest page.
+    pub(crate) fn at_end(self) -> Window {
+        Window { first: None, ..self }
+    }
+
+    /// Whether the server may have messages for this window that precede the stored history.
+    pub(crate) fn has_older_on_server(self, store: &Store) -> Result<bool, StoreError> {
+        match self.thread {
+            Some(root) => store.has_older_in_thread(self.conversation, root),
+            None => store.has_older(self.conversation),
+        }
     }
 
     /// Moves the window's beginning back by a page. Returns `None` if the store has nothing older.
     pub(crate) fn older(self, store: &Store) -> Result<Option<Window>, StoreError> {
         let Some(first) = self.first_shown(store)? else { return Ok(None) };
-        let page = store.messages(self.conversation, Page::Before(first), self.page_size)?;
+        let page = self.messages(store, Page::Before(first), self.page_size)?;
         Ok(page.first().map(|record| self.beginning_at(record.seq_id)))
     }
 
@@ -48,7 +67,7 @@ impl Window {
 
     /// Makes the window begin half a page before a message.
     pub(crate) fn around(self, store: &Store, seq: SeqId) -> Result<Window, StoreError> {
-        let before = store.messages(self.conversation, Page::Before(seq), self.page_size / 2)?;
+        let before = self.messages(store, Page::Before(seq), self.page_size / 2)?;
         Ok(self.beginning_at(before.first().map_or(seq, |record| record.seq_id)))
     }
 
@@ -59,18 +78,25 @@ impl Window {
 
     pub(super) fn read(self, store: &Store) -> Result<Stretch, StoreError> {
         let mut records = match self.first {
-            None => store.messages(self.conversation, Page::Newest, self.page_size)?,
-            Some(first) => store.messages(self.conversation, page_from(first), WINDOW_MESSAGES_MAX + 1)?,
+            None => self.messages(store, Page::Newest, self.page_size)?,
+            Some(first) => self.messages(store, page_from(first), WINDOW_MESSAGES_MAX + 1)?,
         };
         let has_newer = records.len() > WINDOW_MESSAGES_MAX as usize;
         records.truncate(WINDOW_MESSAGES_MAX as usize);
         let has_stored_older = match records.first() {
-            Some(first) => !store.messages(self.conversation, Page::Before(first.seq_id), 1)?.is_empty(),
+            Some(first) => !self.messages(store, Page::Before(first.seq_id), 1)?.is_empty(),
             // The window's messages are gone, as after a restore.
-            None if self.first.is_some() => return Window { first: None, ..self }.read(store),
+            None if self.first.is_some() => return self.at_end().read(store),
             None => false,
         };
-        Ok(Stretch { records, has_older: has_stored_older || store.has_older(self.conversation)?, has_newer })
+        Ok(Stretch { records, has_older: has_stored_older || self.has_older_on_server(store)?, has_newer })
+    }
+
+    fn messages(self, store: &Store, page: Page, limit: u32) -> Result<Vec<Record>, StoreError> {
+        match self.thread {
+            Some(root) => store.thread(self.conversation, root, page, limit),
+            None => store.messages(self.conversation, page, limit),
+        }
     }
 
     fn first_shown(self, store: &Store) -> Result<Option<SeqId>, StoreError> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use skein_ids::{ConnectionId, TimeMs, UserId};
 use skein_model::DeviceClass;
 use skein_protocol::operation::Operation;
-use skein_protocol::{frame, proto};
+use skein_protocol::{capability, frame, proto};
 
 use crate::{Connection, Error, Interest, MessageClock, User};
 
@@ -85,7 +85,7 @@ impl Connection {
     pub async fn hello_with_capabilities(&self, greeting: Greeting, capabilities: &[&str]) -> Result<Welcome, Error> {
         let body = proto::Hello {
             version: u32::from(frame::VERSION),
-            capabilities: capabilities.iter().map(|name| name.to_string()).collect(),
+            capabilities: capabilities.iter().chain(&[capability::THREADS]).map(|name| name.to_string()).collect(),
             token: greeting.token,
             device: greeting.device,
             cursor: greeting.cursor,

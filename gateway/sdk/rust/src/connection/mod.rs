@@ -9,7 +9,7 @@
 
 use std::marker::PhantomData;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -20,13 +20,13 @@ use prost::Message;
 use skein_protocol::frame::{self, Frame, HEADER_BYTES};
 use skein_protocol::json::{Body, Written};
 use skein_protocol::operation::Operation;
-use skein_protocol::proto;
+use skein_protocol::{capability, proto};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Refusal, SessionOver, Tls};
+use crate::{Error, Refusal, SessionOver, ThreadRoots, Tls};
 
 mod dial;
 mod hello;
@@ -107,6 +107,8 @@ struct ConnectionState {
     last_arrival: Mutex<Instant>,
     web_push: Mutex<Option<WebPush>>,
     session_over: Mutex<Option<SessionOver>>,
+    /// Set if the reply to `hello` has not listed the capability.
+    lacks_threads: AtomicBool,
 }
 
 #[derive(Default)]
@@ -195,6 +197,7 @@ impl Connection {
             last_arrival: Mutex::new(Instant::now()),
             web_push: Mutex::default(),
             session_over: Mutex::default(),
+            lacks_threads: AtomicBool::new(false),
         });
         let (sender, receiver) = mpsc::channel(options.pushes_max.max(1));
         let (read_half, write_half) = tokio::io::split(stream);
@@ -265,13 +268,20 @@ impl Connection {
         self.handle.shared.text_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Applies the size limits and heartbeat interval from the server's `hello` reply.
+    /// Whether the server is too old for threads, and so would store a reply as a plain message.
+    pub(crate) fn lacks_threads(&self) -> bool {
+        self.handle.shared.lacks_threads.load(Ordering::Relaxed)
+    }
+
+    /// Applies the size limits, capabilities and heartbeat interval from the server's `hello` reply.
     fn apply_limits(&self, hello: &proto::HelloReply) {
         let shared = &self.handle.shared;
         if hello.frame_bytes_max as usize > HEADER_BYTES {
             shared.frame_bytes_max.store(hello.frame_bytes_max as usize, Ordering::Relaxed);
         }
         shared.text_bytes_max.store(hello.text_bytes_max as usize, Ordering::Relaxed);
+        let has_threads = hello.capabilities.iter().any(|name| name == capability::THREADS);
+        shared.lacks_threads.store(!has_threads, Ordering::Relaxed);
         shared.heartbeat_ms.store(hello.heartbeat_ms, Ordering::Relaxed);
         shared.wake_writer.notify_one();
     }
@@ -415,7 +425,7 @@ async fn run_until_closed(shared: Arc<ConnectionState>, direction: impl Future<O
 async fn read_frames(
     shared: Arc<ConnectionState>,
     mut stream: impl AsyncRead + Unpin,
-    pushes: mpsc::Sender<Push>,
+    pushes: mpsc::Sender<(Push, ThreadRoots)>,
 ) -> Error {
     let mut buffer = BytesMut::with_capacity(SOCKET_READ_BYTES);
     loop {
@@ -461,7 +471,11 @@ fn is_tls_alert(bytes: &[u8]) -> bool {
     bytes.starts_with(&[TLS_ALERT_RECORD_TYPE, TLS_MAJOR_VERSION])
 }
 
-async fn handle_frame(shared: &ConnectionState, frame: Frame, pushes: &mpsc::Sender<Push>) -> Result<(), Error> {
+async fn handle_frame(
+    shared: &ConnectionState,
+    frame: Frame,
+    pushes: &mpsc::Sender<(Push, ThreadRoots)>,
+) -> Result<(), Error> {
     if frame.header.flags & frame::FLAG_PUSH != 0 {
         return handle_push(shared, frame, pushes).await;
     }
@@ -487,13 +501,18 @@ fn response_body_or_error(shared: &ConnectionState, frame: Frame) -> Result<Byte
     Err(Error::Refused(error.into()))
 }
 
-async fn handle_push(shared: &ConnectionState, frame: Frame, pushes: &mpsc::Sender<Push>) -> Result<(), Error> {
-    let Some(push) = push::decode_push(frame)? else { return Ok(()) };
+async fn handle_push(
+    shared: &ConnectionState,
+    frame: Frame,
+    pushes: &mpsc::Sender<(Push, ThreadRoots)>,
+) -> Result<(), Error> {
+    let mut roots = ThreadRoots::default();
+    let Some(push) = push::decode_push(frame, &mut roots)? else { return Ok(()) };
     if let Push::Closing(refusal) = &push {
         shared.calls.lock().closing = Some(refusal.clone());
     }
     // A send error only means that the application dropped the push receiver.
-    let _ = pushes.send(push).await;
+    let _ = pushes.send((push, roots)).await;
     Ok(())
 }
 

@@ -10,10 +10,11 @@ use skein_protocol::convert::presence;
 use skein_protocol::frame::Frame;
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
+use skein_protocol::thread::Threaded;
 use tokio::sync::mpsc;
 
 use crate::convert::{decode_conversation_id, try_convert_all};
-use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step, StreamPiece};
+use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step, StreamPiece, ThreadRoots};
 
 /// A frame that the server sent without a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,22 +90,36 @@ pub enum Push {
 /// Keep consuming the pushes: while their queue is full, nothing is read from the connection, including responses. Drop
 /// this value to discard pushes.
 pub struct Pushes {
-    pub(super) receiver: mpsc::Receiver<Push>,
+    pub(super) receiver: mpsc::Receiver<(Push, ThreadRoots)>,
 }
 
 impl Pushes {
     /// The next push.
     pub async fn next(&mut self) -> Option<Push> {
+        self.next_with_threads().await.map(|(push, _)| push)
+    }
+
+    /// The next push, with the roots of the replies that it delivers.
+    pub async fn next_with_threads(&mut self) -> Option<(Push, ThreadRoots)> {
         self.receiver.recv().await
     }
 }
 
-/// Decodes a push. Returns `None` for types this client does not know.
-pub(super) fn decode_push(frame: Frame) -> Result<Option<Push>, Error> {
+/// The message `Deliver`, with the threads of its records.
+#[derive(Message)]
+struct ThreadedDeliver {
+    #[prost(message, repeated, tag = "1")]
+    records: Vec<Threaded<proto::Record>>,
+    #[prost(message, optional, tag = "2")]
+    step: Option<proto::CursorStep>,
+}
+
+/// Decodes a push, and adds its replies to `roots`. Returns `None` for types this client does not know.
+pub(super) fn decode_push(frame: Frame, roots: &mut ThreadRoots) -> Result<Option<Push>, Error> {
     let body = frame.body;
     let Some(operation) = Operation::from_number(frame.header.operation) else { return Ok(None) };
     Ok(Some(match operation {
-        Operation::Deliver => deliver_from_wire(decode_body(body)?)?,
+        Operation::Deliver => deliver_from_wire(decode_body(body)?, roots)?,
         Operation::Attached => {
             let attached: proto::Attached = decode_body(body)?;
             Push::Attached { rows: try_convert_all(attached.conversations)?, slot: attached.slot }
@@ -139,8 +154,9 @@ pub(super) fn decode_body<T: Message + Default>(body: Bytes) -> Result<T, Error>
     T::decode(body).map_err(|error| Error::Protocol(error.to_string()))
 }
 
-fn deliver_from_wire(deliver: proto::Deliver) -> Result<Push, Error> {
-    Ok(Push::Deliver { records: try_convert_all(deliver.records)?, step: deliver.step.map(Step::from) })
+fn deliver_from_wire(deliver: ThreadedDeliver, roots: &mut ThreadRoots) -> Result<Push, Error> {
+    let records = deliver.records.into_iter().map(Threaded::into_parts).map(|(wire, root)| roots.decode(wire, root));
+    Ok(Push::Deliver { records: records.collect::<Result<_, _>>()?, step: deliver.step.map(Step::from) })
 }
 
 fn cursor_reset_from_wire(reset: proto::CursorReset) -> Result<Push, Error> {

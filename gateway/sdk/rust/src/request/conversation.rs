@@ -80,15 +80,7 @@ impl Connection {
 
     /// Reads a page of history.
     pub async fn history(&self, query: HistoryQuery) -> Result<HistoryPage, Error> {
-        let body = proto::History {
-            conversation: conversation_id_to_wire(query.conversation),
-            from_seq: query.from.0,
-            to_seq: query.to.0,
-            limit: query.limit,
-            newest_first: query.newest_first,
-            thread: 0,
-        };
-        self.call::<proto::HistoryReply>(Operation::History, &body).await?.try_into()
+        self.call::<proto::HistoryReply>(Operation::History, &query.to_wire()).await?.try_into()
     }
 
     /// Removes a conversation's records before `before`. Returns the conversation's new first seq_id and the number of

@@ -1,16 +1,30 @@
 //! Messages: sending, recalling, forwarding, editing and reacting, and queries for versions and reactions.
 
 use bytes::Bytes;
+use prost::Message;
 use skein_ids::{ClientMsgId, ConversationId, SeqId, ServerMsgId, TimeMs, UserId};
 use skein_model::Extras;
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
+use skein_protocol::thread::Threaded;
 
+use super::threads_unsupported;
 use crate::convert::{conversation_id_to_wire, extras_to_wire, request_id_to_wire};
 use crate::{Connection, Error, HistoryPage, Outgoing, Refusal, Reply, SendOutcome, Stored};
 
 /// A user and their reactions to a message.
 pub type Reactor = (UserId, Vec<String>);
+
+/// The message `Send`, with the threads of its messages.
+#[derive(Message)]
+struct ThreadedSend {
+    #[prost(uint32, tag = "1")]
+    epoch: u32,
+    #[prost(message, repeated, tag = "2")]
+    messages: Vec<Threaded<proto::Outgoing>>,
+    #[prost(bool, tag = "3")]
+    want_accepted: bool,
+}
 
 impl Connection {
     /// Sends a batch and awaits its durable ack. Returns one outcome per message, in order.
@@ -21,9 +35,28 @@ impl Connection {
     /// Sends a batch without awaiting the ack. The batch's position in the connection's send order is fixed when this
     /// returns.
     pub async fn begin_send(&self, epoch: u32, messages: &[Outgoing], accepted: bool) -> Result<SendReply, Error> {
-        let body =
-            proto::Send { epoch, messages: messages.iter().map(Outgoing::to_wire).collect(), want_accepted: accepted };
-        Ok(SendReply { reply: self.begin(Operation::Send, &body).await?, messages: messages.len() })
+        self.begin_send_in_threads(epoch, messages, &[], accepted).await
+    }
+
+    /// Like [`Connection::begin_send`]. A message is a reply if `roots` has a seq_id other than 0 at its position.
+    pub(crate) async fn begin_send_in_threads(
+        &self,
+        epoch: u32,
+        messages: &[Outgoing],
+        roots: &[SeqId],
+        accepted: bool,
+    ) -> Result<SendReply, Error> {
+        let mut body = ThreadedSend { epoch, messages: Vec::with_capacity(messages.len()), want_accepted: accepted };
+        let mut withheld = Vec::new();
+        for (position, message) in messages.iter().enumerate() {
+            let root = roots.get(position).copied().unwrap_or_default();
+            if root != SeqId(0) && self.lacks_threads() {
+                withheld.push(position);
+            } else {
+                body.messages.push(Threaded::new(message.to_wire(), root));
+            }
+        }
+        Ok(SendReply { reply: self.begin(Operation::Send, &body).await?, messages: body.messages.len(), withheld })
     }
 
     /// Recalls a message. An administrator can recall anyone's. Returns the seq_id of the recall record, or 0 if the
@@ -155,12 +188,19 @@ impl Connection {
 pub struct SendReply {
     reply: Reply<proto::SendReply>,
     messages: usize,
+    /// The positions of the replies that were not sent, because the server does not support threads.
+    withheld: Vec<usize>,
 }
 
 impl SendReply {
     /// Awaits the ack. Returns one outcome per message, in order.
     pub async fn wait(self) -> Result<Vec<SendOutcome>, Error> {
-        send_outcomes_from_wire(self.reply.wait().await?, self.messages)
+        let mut outcomes = Vec::new();
+        if self.messages > 0 || self.withheld.is_empty() {
+            outcomes = send_outcomes_from_wire(self.reply.wait().await?, self.messages)?;
+        }
+        self.withheld.into_iter().for_each(|position| outcomes.insert(position, Err(threads_unsupported())));
+        Ok(outcomes)
     }
 
     /// The id of the send request. The server's `accepted` notifications refer to the request by this id.

@@ -31,6 +31,7 @@ mod settings;
 mod shard;
 mod signal;
 mod stream;
+mod thread;
 mod webhook;
 
 pub use account::{BegunErasure, Erasure, PendingNode};
@@ -58,6 +59,7 @@ pub use search::{SearchHit, SearchPage, SearchQuery};
 pub use session::{ConnectedDevice, SessionInfo, SignOut};
 pub use shard::{CompactPlan, Probe, SealedShard, Shard};
 pub use signal::SignalPage;
+pub(crate) use thread::threads_unsupported;
 pub use webhook::Webhook;
 
 #[cfg(feature = "sqlite")]

@@ -15,7 +15,9 @@ use skein_model::DeviceClass;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 
-use crate::{Connection, Error, Interest, MessageClock, Options, Outgoing, Push, SendOutcome, SessionOver, User};
+use crate::{
+    Connection, Error, Interest, MessageClock, Options, Outgoing, Push, SendOutcome, SessionOver, ThreadRoots, User,
+};
 use driver::{Driver, DriverChannels, EstablishedConnection};
 
 mod control;
@@ -161,8 +163,10 @@ impl Default for SessionOptions {
 pub struct Session {
     sender: SessionSender,
     control: SessionControl,
-    events: mpsc::Receiver<Vec<Event>>,
+    events: mpsc::Receiver<EventGroup>,
     buffered: VecDeque<Event>,
+    /// The roots of the replies in the latest group of events.
+    roots: ThreadRoots,
     end: watch::Receiver<Option<(Error, Option<SessionOver>)>>,
     task: AbortHandle,
 }
@@ -170,7 +174,7 @@ pub struct Session {
 /// A handle for sending over a session. Clones share the session.
 #[derive(Clone)]
 pub struct SessionSender {
-    commands: mpsc::Sender<Vec<(Outgoing, OutcomeSender)>>,
+    commands: mpsc::Sender<Vec<(Outgoing, Submission)>>,
     current: watch::Receiver<Option<CurrentConnection>>,
     unreadable: watch::Receiver<UnreadableHeads>,
 }
@@ -178,7 +182,15 @@ pub struct SessionSender {
 /// The conversations whose missed records the server fails to return, each with its newest seq_id.
 type UnreadableHeads = BTreeMap<ConversationId, SeqId>;
 
-type OutcomeSender = oneshot::Sender<SendOutcome>;
+/// The parts of a submitted message that [`Outgoing`] lacks.
+struct Submission {
+    /// The root of the message's thread, or 0.
+    root: SeqId,
+    outcome: oneshot::Sender<SendOutcome>,
+}
+
+/// Events that reach the application together, with the roots of their replies.
+type EventGroup = (Vec<Event>, ThreadRoots);
 
 /// The current connection.
 #[derive(Clone)]
@@ -241,10 +253,8 @@ impl Session {
             if let Some(event) = self.buffered.pop_front() {
                 return Ok(event);
             }
-            match self.events.recv().await {
-                Some(group) => self.buffered.extend(group),
-                None => return Err(self.end_reason().await),
-            }
+            let group = self.next_group().await?;
+            self.buffered.extend(group);
         }
     }
 
@@ -254,9 +264,17 @@ impl Session {
             return Ok(self.buffered.drain(..).collect());
         }
         match self.events.recv().await {
-            Some(group) => Ok(group),
+            Some((group, roots)) => {
+                self.roots = roots;
+                Ok(group)
+            }
             None => Err(self.end_reason().await),
         }
+    }
+
+    /// The roots of the replies among the events that were returned last.
+    pub fn thread_roots(&self) -> &ThreadRoots {
+        &self.roots
     }
 
     /// Returns a handle for sending, usable while events are awaited elsewhere.
@@ -295,7 +313,7 @@ struct PreparedSession {
     driver: Driver,
     sender: SessionSender,
     control: SessionControl,
-    events: mpsc::Receiver<Vec<Event>>,
+    events: mpsc::Receiver<EventGroup>,
 }
 
 impl PreparedSession {
@@ -326,25 +344,42 @@ impl PreparedSession {
             // fail.
             let _ = end.send(Some((error, driver.session_over.take())));
         });
-        Session { sender, control, events, buffered: VecDeque::new(), end: end_receiver, task: task.abort_handle() }
+        Session {
+            sender,
+            control,
+            events,
+            buffered: VecDeque::new(),
+            roots: ThreadRoots::default(),
+            end: end_receiver,
+            task: task.abort_handle(),
+        }
     }
 }
 
 impl SessionSender {
     /// Queues a message to be sent after all earlier messages. Waits while too many messages await their outcome.
     pub async fn send(&self, message: Outgoing) -> Result<Ticket, Error> {
-        let mut tickets = self.send_all(vec![message]).await?;
+        self.send_in_thread(message, SeqId(0)).await
+    }
+
+    /// Like [`SessionSender::send`], for a reply to the message `root`. 0 names no thread.
+    pub async fn send_in_thread(&self, message: Outgoing, root: SeqId) -> Result<Ticket, Error> {
+        let mut tickets = self.send_all_in_threads(vec![(message, root)]).await?;
         tickets.pop().ok_or_else(|| Error::Closed { reason: "the session ended".into() })
     }
 
     /// Queues messages to be sent after all earlier messages. Returns one ticket per message, in order, for awaiting
     /// its outcome.
     pub async fn send_all(&self, messages: Vec<Outgoing>) -> Result<Vec<Ticket>, Error> {
+        self.send_all_in_threads(messages.into_iter().map(|message| (message, SeqId(0))).collect()).await
+    }
+
+    pub(crate) async fn send_all_in_threads(&self, messages: Vec<(Outgoing, SeqId)>) -> Result<Vec<Ticket>, Error> {
         let mut tickets = Vec::with_capacity(messages.len());
         let mut owned = Vec::with_capacity(messages.len());
-        for message in messages {
-            let (owner, ticket) = oneshot::channel();
-            owned.push((message, owner));
+        for (message, root) in messages {
+            let (outcome, ticket) = oneshot::channel();
+            owned.push((message, Submission { root, outcome }));
             tickets.push(Ticket(ticket));
         }
         let gone = |_| Error::Closed { reason: "the session ended".into() };

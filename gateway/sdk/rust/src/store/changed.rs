@@ -15,8 +15,8 @@ pub struct Changed {
     pub everything: bool,
     /// Entries of the conversation list: `conversations`, `conversation`, `title` and `unread_total`.
     pub conversations: BTreeSet<ConversationId>,
-    /// Histories and send queues: `messages`, `message`, `has_older`, `first_after_gap`, `sender_name`, `queued` and
-    /// `search`.
+    /// Histories and send queues: `messages`, `message`, `has_older`, `first_after_gap`, `thread`, `thread_root`,
+    /// `thread_summary`, `sender_name`, `queued` and `search`.
     pub timelines: BTreeSet<ConversationId>,
     /// Other members' positions: `receipts`.
     pub receipts: BTreeSet<ConversationId>,

@@ -8,9 +8,11 @@ use skein_ids::{ClientMsgId, ConversationId, SeqId};
 use skein_model::{Code, Extras};
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
+use skein_protocol::thread::Threaded;
 use tokio::sync::watch;
 
 use crate::convert::{conversation_id_to_wire, extras_to_wire, request_id_to_wire};
+use crate::request::threads_unsupported;
 use crate::{Connection, Error, Refusal, SessionSender};
 use link::Link;
 use sender::{Draft, Ending, StreamSender};
@@ -37,7 +39,7 @@ impl Connection {
         id: ClientMsgId,
         extras: Extras,
     ) -> Result<StreamWriter, Error> {
-        StreamWriter::open(Link::Connection(self.clone()), conversation, id, extras).await
+        StreamWriter::open(Link::Connection(self.clone()), (conversation, SeqId(0)), id, extras).await
     }
 }
 
@@ -46,26 +48,40 @@ impl SessionSender {
     ///
     /// The message does not wait for earlier sends. Another task must consume the session's events meanwhile.
     pub async fn open_stream(&self, conversation: ConversationId, extras: Extras) -> Result<StreamWriter, Error> {
-        StreamWriter::open(Link::Session(self.clone()), conversation, self.clock().id(), extras).await
+        self.open_stream_in_thread(conversation, SeqId(0), extras).await
+    }
+
+    /// Like [`SessionSender::open_stream`], for a reply to the message `root`. 0 names no thread.
+    pub async fn open_stream_in_thread(
+        &self,
+        conversation: ConversationId,
+        root: SeqId,
+        extras: Extras,
+    ) -> Result<StreamWriter, Error> {
+        StreamWriter::open(Link::Session(self.clone()), (conversation, root), self.clock().id(), extras).await
     }
 }
 
 impl StreamWriter {
     async fn open(
         link: Link,
-        conversation: ConversationId,
+        (conversation, root): (ConversationId, SeqId),
         id: ClientMsgId,
         extras: Extras,
     ) -> Result<StreamWriter, Error> {
-        let text_bytes_max = link.connection().await?.text_bytes_max();
+        let connection = link.connection().await?;
+        if root != SeqId(0) && connection.lacks_threads() {
+            return Err(threads_unsupported().into());
+        }
+        let text_bytes_max = connection.text_bytes_max();
         let body = proto::OpenStream {
             conversation: conversation_id_to_wire(conversation),
             client_msg_id: request_id_to_wire(id),
             extras: extras_to_wire(&extras),
         };
-        let opened: proto::OpenedStream = link.call(Operation::OpenStream, &body).await?;
+        let opened: proto::OpenedStream = link.call(Operation::OpenStream, &Threaded::new(body, root)).await?;
         let ((draft, changes), (report, outcome)) = (watch::channel(Draft::default()), watch::channel(None));
-        let stream = proto::StreamRef { conversation: body.conversation, seq_id: opened.seq_id };
+        let stream = proto::StreamRef { conversation: conversation_id_to_wire(conversation), seq_id: opened.seq_id };
         let sender = StreamSender::new(link, stream, Duration::from_millis(opened.idle_ms), changes);
         tokio::spawn(async move { report.send_replace(Some(sender.run().await)) });
         Ok(StreamWriter { seq_id: SeqId(opened.seq_id), text_bytes_max, draft, outcome })

@@ -11,6 +11,7 @@ mod message;
 mod record;
 mod signal;
 mod stream;
+mod thread;
 
 pub(crate) use account::read_claims;
 pub use account::{Tokens, User};
@@ -22,3 +23,5 @@ pub use message::{Outgoing, SendOutcome, Stored};
 pub use record::{HistoryPage, HistoryQuery, Membership, MessageChange, Recalled, Record};
 pub use signal::{Signal, SignalKind};
 pub use stream::{StreamPiece, StreamSnapshot, StreamState};
+pub(crate) use thread::ThreadedHistoryReply;
+pub use thread::{ThreadPage, ThreadRoots, ThreadSummary, ThreadedPage};

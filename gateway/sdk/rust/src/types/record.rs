@@ -6,7 +6,10 @@ use skein_model::{BanChange, Changes, Extras, GroupEdited, ReactionCount};
 use skein_protocol::convert::{group, message};
 use skein_protocol::proto;
 
-use crate::convert::{client_msg_id, decode_conversation_id, decode_record_kind, try_convert_all, user_ids_from_wire};
+use crate::convert::{
+    client_msg_id, conversation_id_to_wire, decode_conversation_id, decode_record_kind, try_convert_all,
+    user_ids_from_wire,
+};
 use crate::{Error, Outgoing, Stored};
 
 /// A record of a conversation.
@@ -219,6 +222,19 @@ pub struct HistoryQuery {
     pub limit: u32,
     /// Whether to return records in descending order.
     pub newest_first: bool,
+}
+
+impl HistoryQuery {
+    pub(crate) fn to_wire(self) -> proto::History {
+        proto::History {
+            conversation: conversation_id_to_wire(self.conversation),
+            from_seq: self.from.0,
+            to_seq: self.to.0,
+            limit: self.limit,
+            newest_first: self.newest_first,
+            thread: 0,
+        }
+    }
 }
 
 /// A page of history.

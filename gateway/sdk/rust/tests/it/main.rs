@@ -19,6 +19,7 @@ mod store_file;
 mod stream_bot;
 mod streams;
 mod sync;
+mod threads;
 
 /// The allocator of the `skein` binary. Some versions of glibc do not reuse the aligned 19 MiB of a password hash.
 #[global_allocator]

@@ -10,35 +10,39 @@ struct Open: Decodable {
     let refreshToken: String
     let accessExpiresMs: Int64
     let newSignIn: Bool?
+    let newestOnly: Bool?
 }
 
 enum Command: Decodable {
-    case send(conversation: String, text: String)
-    case sendFile(conversation: String, path: String, contentType: String, caption: String)
+    case send(conversation: String, text: String, root: String?)
+    case sendFile(conversation: String, path: String, contentType: String, caption: String, root: String?)
     case list(conversation: String)
     case listConversations
     case listQueue(conversation: String)
     case listSenders(conversation: String)
     case listRead(conversation: String)
+    case listThreads(conversation: String)
+    case readThread(conversation: String, root: String)
     case editQueued(conversation: String, text: String, newText: String)
     case cancelQueued(conversation: String, text: String)
     case retryQueued(conversation: String, text: String)
     case signOut
 
     private enum Key: CodingKey {
-        case command, conversation, text, path, contentType, newText
+        case command, conversation, text, path, contentType, newText, root
     }
 
     init(from decoder: any Decoder) throws {
         let fields = try decoder.container(keyedBy: Key.self)
         let field = { try fields.decode(String.self, forKey: $0) }
+        let root = try fields.decodeIfPresent(String.self, forKey: .root)
         switch try field(.command) {
         case "send":
-            self = try .send(conversation: field(.conversation), text: field(.text))
+            self = try .send(conversation: field(.conversation), text: field(.text), root: root)
         case "send_file":
             self = try .sendFile(
                 conversation: field(.conversation), path: field(.path), contentType: field(.contentType),
-                caption: field(.text))
+                caption: field(.text), root: root)
         case "list":
             self = try .list(conversation: field(.conversation))
         case "list_conversations":
@@ -49,6 +53,10 @@ enum Command: Decodable {
             self = try .listSenders(conversation: field(.conversation))
         case "list_read":
             self = try .listRead(conversation: field(.conversation))
+        case "list_threads":
+            self = try .listThreads(conversation: field(.conversation))
+        case "read_thread":
+            self = try .readThread(conversation: field(.conversation), root: field(.root))
         case "edit_queued":
             self = try .editQueued(conversation: field(.conversation), text: field(.text), newText: field(.newText))
         case "cancel_queued":

@@ -8,7 +8,7 @@ actor Driver {
     init(_ open: Open) async throws {
         let options = ClientOptions(
             server: open.tcp, storePath: "\(open.store)/store.sqlite", deviceName: "conformance",
-            downloadsAllHistory: true, keepsEarlyEvents: true, reconnectDelayMaxMs: 1000)
+            downloadsAllHistory: open.newestOnly != true, keepsEarlyEvents: true, reconnectDelayMaxMs: 1000)
         let storage = TokenFile(path: "\(open.store)/tokens.json")
         if open.newSignIn == true { try storage.clear() }
         do {
@@ -23,12 +23,15 @@ actor Driver {
 
     func run(_ command: Command) async throws {
         switch command {
-        case .send(let conversation, let text):
-            _ = try await client.sendText(conversation: conversation, text: text)
+        case .send(let conversation, let text, let root):
+            let thread = try await findRoot(root, in: conversation)
+            _ = try await client.send(conversation: conversation, message: OutgoingMessage(text: text, thread: thread))
             try write("queued")
-        case .sendFile(let conversation, let path, let contentType, let caption):
+        case .sendFile(let conversation, let path, let contentType, let caption, let root):
             let file = OutgoingFile(path: path, contentType: contentType)
-            _ = try await client.sendFile(conversation: conversation, file: file, caption: caption)
+            let thread = try await findRoot(root, in: conversation)
+            let message = OutgoingMessage(text: caption, files: [file], thread: thread)
+            _ = try await client.send(conversation: conversation, message: message)
             try write("queued")
         case .list(let conversation):
             let messages = try await stored(in: conversation)
@@ -50,6 +53,12 @@ actor Driver {
         case .listRead(let conversation):
             let messages = try await stored(in: conversation)
             try write("read", ["texts": messages.filter { $0.status == .read }.map(\.text)])
+        case .listThreads(let conversation):
+            let threads = try await client.messages(conversation: conversation, limit: .max).compactMap(describeThread)
+            try write("threads", ["threads": threads])
+        case .readThread(let conversation, let root):
+            let texts = try await readReplies(under: root, in: conversation)
+            try write("thread", ["texts": texts])
         case .editQueued(let conversation, let text, let newText):
             guard let id = try await queueId(of: text, in: conversation) else { return try writeChange(false) }
             let change = try await client.editQueued(queueId: id, text: newText)
@@ -76,6 +85,25 @@ actor Driver {
 
     private func stored(in conversation: String) async throws -> [ChatMessage] {
         try await client.messages(conversation: conversation, limit: .max).filter(\.hasTextOrCaption)
+    }
+
+    /// Returns the root of the thread of the stored message with this text.
+    private func findRoot(_ text: String?, in conversation: String) async throws -> Int64? {
+        guard let text else { return nil }
+        let message = try await stored(in: conversation).first(where: { $0.text == text })
+        return message.map { $0.threadRoot ?? $0.seq }
+    }
+
+    private func readReplies(under text: String, in conversation: String) async throws -> [String] {
+        guard let root = try await findRoot(text, in: conversation) else { return [] }
+        var texts: [String] = []
+        var before: Int64?
+        repeat {
+            let page = try await client.readThread(conversation: conversation, root: root, beforeSeq: before, limit: 2)
+            texts = page.replies.map(\.text) + texts
+            before = page.nextBeforeSeq
+        } while before != nil
+        return texts
     }
 
     /// Returns nil if there is no such message, or if the client has closed and so cannot change it.
@@ -108,6 +136,11 @@ actor Driver {
         let line = try JSONSerialization.data(withJSONObject: object) + Data("\n".utf8)
         try FileHandle.standardOutput.write(contentsOf: line)
     }
+}
+
+private func describeThread(of root: ChatMessage) -> [String: Any]? {
+    guard let thread = root.thread else { return nil }
+    return ["root": root.text, "count": thread.replyCount, "newest_seq": thread.newestSeq]
 }
 
 extension ChatMessage {

@@ -12,6 +12,13 @@ extension SkeinClient {
         LiveSequence(try observeTimeline(conversation: conversation, pageSize: pageSize), of: self)
     }
 
+    /// The message `root` and its replies.
+    public func threadUpdates(
+        conversation: String, root: Int64, pageSize: Int32 = 50
+    ) throws -> LiveSequence<TimelineObserver> {
+        LiveSequence(try observeThread(conversation: conversation, root: root, pageSize: pageSize), of: self)
+    }
+
     /// The state of the connection. The last one is `closed`.
     public func connectionUpdates() -> LiveSequence<ConnectionObserver> {
         LiveSequence(observeConnection(), of: self)

@@ -13,7 +13,7 @@ use skein_protocol::capability;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::{Driver, EstablishedConnection, is_retryable};
+use super::{Driver, EstablishedConnection, is_retryable, take_group};
 use crate::session::control::Settings;
 use crate::session::renewal::TokenRenewer;
 use crate::session::subscriptions::Subscriptions;
@@ -159,7 +159,7 @@ impl Driver {
         loop {
             tokio::select! {
                 room = self.channels.events.reserve(), if !self.out.is_empty() => {
-                    let events = std::mem::take(&mut self.out);
+                    let events = take_group(&mut self.out, &self.roots);
                     // An error only means that the application has dropped the event receiver.
                     let _ = room.map(|room| room.send(events));
                 }
@@ -174,7 +174,7 @@ impl Driver {
         if !self.out.is_empty()
             && let Ok(room) = self.channels.events.try_reserve()
         {
-            room.send(std::mem::take(&mut self.out));
+            room.send(take_group(&mut self.out, &self.roots));
         }
     }
 

@@ -18,11 +18,11 @@ use super::outbox::{BatchLimits, Outbox};
 use super::pacer::{PacedRead, Pacer, wire_bytes};
 use super::stall::StallDetector;
 use super::streams::{StreamId, Streams};
-use super::{CurrentConnection, OutcomeSender, PushObserver, SessionOptions, TokenSource, UnreadableHeads};
+use super::{CurrentConnection, EventGroup, PushObserver, SessionOptions, Submission, TokenSource, UnreadableHeads};
 use crate::connection::Dialer;
 use crate::{
-    Connection, Error, Event, HistoryPage, HistoryQuery, Outgoing, Push, Pushes, Record, Refusal, SendOutcome,
-    SessionOver, StreamSnapshot, Welcome,
+    Connection, Error, Event, HistoryQuery, Outgoing, Push, Pushes, Record, Refusal, SendOutcome, SessionOver,
+    StreamSnapshot, ThreadRoots, ThreadedPage, Welcome,
 };
 
 mod link;
@@ -31,8 +31,8 @@ use link::Failure;
 
 /// The background task's ends of the channels that connect it to the application.
 pub(super) struct DriverChannels {
-    pub(super) commands: mpsc::Receiver<Vec<(Outgoing, OutcomeSender)>>,
-    pub(super) events: mpsc::Sender<Vec<Event>>,
+    pub(super) commands: mpsc::Receiver<Vec<(Outgoing, Submission)>>,
+    pub(super) events: mpsc::Sender<EventGroup>,
     pub(super) current: watch::Sender<Option<CurrentConnection>>,
     pub(super) unreadable: watch::Sender<UnreadableHeads>,
     pub(super) observer: Box<dyn PushObserver>,
@@ -45,7 +45,7 @@ pub(super) struct Driver {
     options: SessionOptions,
     tokens: Arc<dyn TokenSource>,
     inbox: Inbox,
-    outbox: Outbox<OutcomeSender>,
+    outbox: Outbox<Submission>,
     streams: Streams,
     pacer: Pacer,
     channels: DriverChannels,
@@ -55,6 +55,8 @@ pub(super) struct Driver {
     settings_changes: watch::Receiver<Settings>,
     /// Events waiting for room in the channel to the application.
     out: Vec<Event>,
+    /// The roots of the replies that are in `out`, or that the inbox holds back.
+    roots: ThreadRoots,
     started: Instant,
     senders_gone: bool,
     /// Whether the last connection ended before it had caught up.
@@ -86,19 +88,19 @@ type PendingReplies<T> = FuturesUnordered<Pin<Box<dyn Future<Output = T> + Send>
 #[derive(Default)]
 struct InFlightRequests {
     sends: PendingReplies<(u64, Result<Vec<SendOutcome>, Error>)>,
-    fills: PendingReplies<(Fill, PacedRead, Result<HistoryPage, Error>)>,
+    fills: PendingReplies<(Fill, PacedRead, Result<ThreadedPage, Error>)>,
     stream_reads: PendingReplies<(StreamId, Result<StreamSnapshot, Error>)>,
 }
 
 /// An input to the event loop of a connected session.
 enum DriverInput {
     Acked(u64, Result<Vec<SendOutcome>, Error>),
-    Read(Fill, PacedRead, Result<HistoryPage, Error>),
+    Read(Fill, PacedRead, Result<ThreadedPage, Error>),
     StreamRead(StreamId, Result<StreamSnapshot, Error>),
     Watched(Vec<Presence>),
     SettingsChanged,
-    Pushed(Push),
-    Submitted(Option<Vec<(Outgoing, OutcomeSender)>>),
+    Pushed(Push, ThreadRoots),
+    Submitted(Option<Vec<(Outgoing, Submission)>>),
     Closed(Error),
     /// No input to handle: a timer fired, or events were passed to the application.
     Nothing,
@@ -136,6 +138,7 @@ impl Driver {
             settings_changes: control.subscribe(),
             control,
             out: Vec::new(),
+            roots: ThreadRoots::default(),
             started: Instant::now(),
             senders_gone: false,
             was_catch_up_cut_off: false,
@@ -210,10 +213,13 @@ impl Driver {
                 return DisconnectReason::Fatal(Error::Refused(refusal));
             }
             let (observed, is_live) =
-                (self.out.len(), self.inbox.is_caught_up() && matches!(action, DriverInput::Pushed(_)));
+                (self.out.len(), self.inbox.is_caught_up() && matches!(action, DriverInput::Pushed(..)));
             let handled = self.handle_input(action, &mut established, &mut reconnect_delay);
             self.track_streams(observed, is_live);
             self.publish_unreadable();
+            if self.out.is_empty() {
+                self.roots.retain(|conversation, seq| self.inbox.holds(conversation, seq));
+            }
             if let Err(error) = handled {
                 return DisconnectReason::Lost(error, reconnect_delay);
             }
@@ -241,7 +247,7 @@ impl Driver {
         let deadline = self.next_timer_deadline();
         tokio::select! {
             room = self.channels.events.reserve(), if !self.out.is_empty() => {
-                let events = std::mem::take(&mut self.out);
+                let events = take_group(&mut self.out, &self.roots);
                 // Ignore the error: the session keeps sending messages even if the application dropped the event
                 // receiver.
                 let _ = room.map(|room| room.send(events));
@@ -256,8 +262,8 @@ impl Driver {
             }
             Some(presences) = established.presences.recv(), if self.out.is_empty() => DriverInput::Watched(presences),
             _ = self.settings_changes.changed() => DriverInput::SettingsChanged,
-            push = established.pushes.next(), if self.out.is_empty() => match push {
-                Some(push) => DriverInput::Pushed(push),
+            push = established.pushes.next_with_threads(), if self.out.is_empty() => match push {
+                Some((push, roots)) => DriverInput::Pushed(push, roots),
                 None => DriverInput::Closed(established.connection.closed().await),
             },
             messages = self.channels.commands.recv(), if has_room && !self.senders_gone => DriverInput::Submitted(messages),
@@ -277,7 +283,10 @@ impl Driver {
             DriverInput::StreamRead(id, answer) => self.handle_stream_read(id, answer),
             DriverInput::Watched(presences) => self.out.extend(presences.into_iter().map(Event::Presence)),
             DriverInput::SettingsChanged => self.read_settings(),
-            DriverInput::Pushed(push) => self.handle_push(push, established, reconnect_delay),
+            DriverInput::Pushed(push, roots) => {
+                self.roots.merge(&roots);
+                self.handle_push(push, established, reconnect_delay);
+            }
             DriverInput::Submitted(Some(messages)) => {
                 messages.into_iter().for_each(|(message, owner)| self.outbox.push(message, owner));
             }
@@ -297,7 +306,8 @@ impl Driver {
         let now_ms = self.now_ms();
         while let Some(batch) = self.outbox.take_batch(limits, now_ms) {
             let id = batch.id;
-            match established.connection.begin_send(batch.epoch, &batch.messages, false).await {
+            let roots = Vec::from_iter(self.outbox.owners(id).map(|submission| submission.root));
+            match established.connection.begin_send_in_threads(batch.epoch, &batch.messages, &roots, false).await {
                 Ok(reply) => in_flight.sends.push(Box::pin(async move { (id, reply.wait().await) })),
                 Err(error @ Error::TooLarge { .. }) => {
                     in_flight.sends.push(Box::pin(std::future::ready((id, Err(error)))));
@@ -311,7 +321,7 @@ impl Driver {
             let connection = established.connection.clone();
             let read = self.pacer.begin(fill.to.0.saturating_sub(fill.from.0) as usize + 1, now_ms);
             let query = history_query(fill, read.limit);
-            in_flight.fills.push(Box::pin(async move { (fill, read, connection.history(query).await) }));
+            in_flight.fills.push(Box::pin(async move { (fill, read, connection.history_with_threads(query).await) }));
         }
         while self.out.is_empty()
             && let Some(id) = self.streams.take_read(now_ms)
@@ -347,10 +357,11 @@ impl Driver {
         for settled in self.outbox.answered(batch, outcomes, now_ms) {
             if let (true, Ok(stored)) = (self.options.attach, &settled.outcome) {
                 let record = Record::of_own(&settled.message, *stored, welcome.user.id);
+                self.roots.insert(&record, settled.owner.root);
                 self.inbox.sent(record, now_ms, &mut self.out);
             }
             // Ignore the error: the caller may have dropped the `Ticket` that awaits this outcome.
-            let _ = settled.owner.send(settled.outcome);
+            let _ = settled.owner.outcome.send(settled.outcome);
         }
         Ok(())
     }
@@ -363,7 +374,7 @@ impl Driver {
         &mut self,
         fill: Fill,
         read: PacedRead,
-        answer: Result<HistoryPage, Error>,
+        answer: Result<ThreadedPage, Error>,
     ) -> Result<(), Error> {
         let now_ms = self.now_ms();
         if !answer.as_ref().is_err_and(Error::is_connection_lost) {
@@ -372,7 +383,8 @@ impl Driver {
         }
         match answer {
             Ok(page) => {
-                let filled = self.inbox.filled(fill, page, now_ms, &mut self.out);
+                self.roots.merge(&page.roots);
+                let filled = self.inbox.filled(fill, page.into(), now_ms, &mut self.out);
                 filled.map_err(|behind| Error::Protocol(behind.to_string()))?;
             }
             Err(Error::Refused(refusal)) if means_history_is_inaccessible(&refusal) => {
@@ -490,10 +502,23 @@ impl Driver {
     }
 }
 
+/// Takes the waiting events, with the roots of their replies.
+fn take_group(out: &mut Vec<Event>, known: &ThreadRoots) -> EventGroup {
+    let mut roots = ThreadRoots::default();
+    for event in out.iter() {
+        if let Event::Record(record) = event
+            && let Some(root) = known.of(record)
+        {
+            roots.insert(record, root);
+        }
+    }
+    (std::mem::take(out), roots)
+}
+
 /// Returns the server's error if it disconnected this device to make room for another device. Reconnecting would
 /// disconnect the other device in turn.
 fn device_eviction_error(action: &DriverInput) -> Option<Refusal> {
-    let DriverInput::Pushed(Push::Closing(refusal)) = action else { return None };
+    let DriverInput::Pushed(Push::Closing(refusal), _) = action else { return None };
     (refusal.code() == Some(Code::LimitReached)).then(|| refusal.clone())
 }
 

@@ -216,6 +216,13 @@ impl Inbox {
         self.catch_up == CatchUpPhase::Reported
     }
 
+    /// Whether a record has arrived and waits for its delivery.
+    pub(super) fn holds(&self, conversation: ConversationId, seq: SeqId) -> bool {
+        let gap = self.conversations.get(&conversation).and_then(|state| state.gap.as_ref());
+        gap.is_some_and(|gap| gap.held.contains_key(&seq.0))
+            || self.early.iter().any(|record| (record.conversation, record.seq_id) == (conversation, seq))
+    }
+
     /// Handles records pushed by the server. `step` is the position that the client's sync cursor reaches in their
     /// shard once they are handled.
     pub fn deliver(&mut self, records: Vec<Record>, step: Option<Step>, now_ms: u64, out: &mut Vec<Event>) {

@@ -131,6 +131,11 @@ impl<T> Outbox<T> {
         Some(Batch { id, epoch: self.epoch, messages })
     }
 
+    /// The values that the caller has attached to the messages of a batch in flight, in order.
+    pub(super) fn owners(&self, batch: u64) -> impl Iterator<Item = &T> {
+        self.in_flight.get(&batch).into_iter().flatten().map(|entry| &entry.owner)
+    }
+
     /// Returns the time at which the retry delay ends and the next batch may be sent. `None` if no message is waiting
     /// or a batch is still in flight.
     pub fn next_due_ms(&self) -> Option<u64> {

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use futures::future::try_join_all;
-use skein_ids::{ConversationId, MediaId};
+use skein_ids::{ConversationId, MediaId, SeqId};
 use skein_model::MediaAbout;
 
 use super::{Client, QueueId, SharedClientState, Store, StoreError};
@@ -30,10 +30,21 @@ impl Client {
     /// messages of the conversation wait until then, or until this one is refused or [cancelled](Client::cancel).
     /// If the message has no `extra`, that gets a [description](crate::store::described_files) of the files.
     pub async fn send_with_files(&self, message: Outgoing, files: Vec<NewFile>) -> Result<QueueId, StoreError> {
+        self.send_in_thread(message, SeqId(0), files).await
+    }
+
+    /// Like [`Client::send_with_files`], for a reply in the thread of the message `seq`, which is a root or a stored
+    /// reply. 0 names no thread.
+    pub async fn send_in_thread(
+        &self,
+        message: Outgoing,
+        seq: SeqId,
+        files: Vec<NewFile>,
+    ) -> Result<QueueId, StoreError> {
         let _turn = self.shared.enqueue_turn.lock().await;
         self.change_queue(move |store| {
             let staged = if files.is_empty() { Vec::new() } else { store.stage_files(files.clone())? };
-            store.enqueue(&message, staged)
+            store.enqueue(&message, seq, staged)
         })
         .await
     }

@@ -12,7 +12,7 @@ use std::time::Duration;
 use skein_ids::{ConversationId, SeqId};
 
 use super::{SessionConnection, StoreError, Worker};
-use crate::{Connection, Error, HistoryQuery, Record};
+use crate::{Connection, Error, HistoryQuery, Record, ThreadRoots};
 
 /// Maximum number of a conversation's newest records that are read at a time.
 const RECORDS_MAX: u64 = 200;
@@ -40,8 +40,8 @@ impl Worker {
             read_to.retain(|conversation, _| heads.contains_key(conversation));
             for (&conversation, &head) in &heads {
                 let known = read_to.get(&conversation).copied().unwrap_or_default();
-                if let Some(records) = read_newest(&connection, conversation, known, head).await {
-                    self.store_past_gap(records).await?;
+                if let Some((records, roots)) = read_newest(&connection, conversation, known, head).await {
+                    self.store_past_gap(records, roots).await?;
                     read_to.insert(conversation, head);
                 }
             }
@@ -53,9 +53,9 @@ impl Worker {
         }
     }
 
-    async fn store_past_gap(&self, records: Vec<Record>) -> Result<(), StoreError> {
+    async fn store_past_gap(&self, records: Vec<Record>, roots: ThreadRoots) -> Result<(), StoreError> {
         if !records.is_empty() {
-            self.shared.with_store(move |store| store.apply_past_gap(&records)).await?;
+            self.shared.with_store(move |store| store.apply_past_gap(&records, &roots)).await?;
             self.report_refresh().await;
         }
         Ok(())
@@ -69,15 +69,20 @@ async fn read_newest(
     conversation: ConversationId,
     known: SeqId,
     head: SeqId,
-) -> Option<Vec<Record>> {
+) -> Option<(Vec<Record>, ThreadRoots)> {
+    let mut roots = ThreadRoots::default();
     let floor = known.0.max(head.0.saturating_sub(RECORDS_MAX));
     let (mut records, mut from, mut count) = (Vec::new(), head, head.0.saturating_sub(floor));
     while count > 0 {
         let to = SeqId(from.0 + 1 - count);
-        match connection.history(HistoryQuery { conversation, from, to, limit: 0, newest_first: true }).await {
+        match connection
+            .history_with_threads(HistoryQuery { conversation, from, to, limit: 0, newest_first: true })
+            .await
+        {
             Ok(page) if page.head < from => return None,
             Ok(page) => {
                 records.extend(page.records);
+                roots.merge(&page.roots);
                 from = page.next_from.filter(|next| (to..from).contains(next)).unwrap_or(SeqId(to.0 - 1));
                 count = count.min(from.0 - floor);
             }
@@ -87,5 +92,5 @@ async fn read_newest(
         }
     }
     records.reverse();
-    Some(records)
+    Some((records, roots))
 }

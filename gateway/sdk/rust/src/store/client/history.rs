@@ -9,7 +9,7 @@ use skein_ids::{ConversationId, SeqId};
 use skein_model::Code;
 use tokio::time::Instant;
 
-use crate::{Backoff, Connection, Error, HistoryPage, HistoryQuery};
+use crate::{Backoff, Connection, Error, HistoryQuery, ThreadedPage};
 
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
@@ -21,7 +21,7 @@ pub(super) struct HistoryReader {
 }
 
 pub(super) enum Answer {
-    Page(HistoryPage),
+    Page(ThreadedPage),
     /// The user can see nothing of the conversation.
     Invisible,
     /// The read has failed, and may succeed later.
@@ -30,7 +30,7 @@ pub(super) enum Answer {
 
 impl HistoryReader {
     pub(super) async fn read(&mut self, connection: &Connection, query: HistoryQuery) -> Result<Answer, Error> {
-        let answer = match connection.history(query).await {
+        let answer = match connection.history_with_threads(query).await {
             Ok(page) => Answer::Page(page),
             Err(error) if matches!(error.code(), Some(Code::NoSuchConversation | Code::NotMember)) => Answer::Invisible,
             Err(error) if error.is_connection_lost() => return Err(error),
@@ -72,7 +72,7 @@ impl HistoryReader {
 }
 
 impl Answer {
-    pub(super) fn into_page(self) -> Option<HistoryPage> {
+    pub(super) fn into_page(self) -> Option<ThreadedPage> {
         if let Answer::Page(page) = self { Some(page) } else { None }
     }
 }

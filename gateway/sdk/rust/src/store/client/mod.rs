@@ -40,7 +40,7 @@ mod members;
 mod names;
 mod receive;
 mod refresh;
-mod search;
+mod remote;
 mod send;
 mod sign_out;
 mod updates;
@@ -158,8 +158,18 @@ impl Client {
 
     /// Starts a streamed message, like [`SessionSender::open_stream`]. It is not queued, so it needs a connection.
     pub async fn open_stream(&self, conversation: ConversationId, extras: Extras) -> Result<StreamWriter, StoreError> {
+        self.open_stream_in_thread(conversation, SeqId(0), extras).await
+    }
+
+    /// Like [`Client::open_stream`], for a reply to the message `root`. 0 names no thread.
+    pub async fn open_stream_in_thread(
+        &self,
+        conversation: ConversationId,
+        root: SeqId,
+        extras: Extras,
+    ) -> Result<StreamWriter, StoreError> {
         let link = self.shared.link.borrow().clone().ok_or(StoreError::Offline)?;
-        Ok(link.sender.open_stream(conversation, extras).await?)
+        Ok(link.sender.open_stream_in_thread(conversation, root, extras).await?)
     }
 
     /// Queues a message that the server refused for sending again, as a new message. A lost edit is made again
@@ -223,7 +233,7 @@ impl Client {
                 break;
             };
             let query = HistoryQuery { conversation, from, to: SeqId(0), limit, newest_first: true };
-            let page = self.connection()?.history(query).await?;
+            let page = self.connection()?.history_with_threads(query).await?;
             let added = self.shared.with_store(move |store| store.prepend_history(conversation, from, page)).await?;
             if let Some(added) = added {
                 self.shared.wake_refresh.notify_one();

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use skein_ids::ConversationName;
 
 use super::{SessionConnection, Store, StoreError, Update, Worker, repaired_error};
-use crate::{Backlog, Event, Session, SessionOptions, SessionSender, TokenSource};
+use crate::{Backlog, Event, Session, SessionOptions, SessionSender, ThreadRoots, TokenSource};
 
 /// Once a transaction holds this many events, no more are added. The limit is needed because a transaction blocks the
 /// application's reads.
@@ -42,8 +42,9 @@ impl Worker {
             if let Some(details) = session.0.session_over() {
                 self.shared.session_over.get_or_init(|| details);
             }
-            let events = events?;
-            let apply = move |store: &Store| Ok(store.apply_unless_repaired(repair_id, &events)?.then_some(events));
+            let (events, roots) = events?;
+            let apply =
+                move |store: &Store| Ok(store.apply_unless_repaired(repair_id, &events, &roots)?.then_some(events));
             let events = self.shared.with_store(apply).await?.ok_or_else(repaired_error)?;
             self.trigger_background_work_for_events(&events, &sender).await?;
             for event in events {
@@ -105,14 +106,16 @@ impl Worker {
 }
 
 /// Waits for an event, and also takes any others that are ready, so that they can all be stored in one disk write.
-async fn take_events(session: &mut Session) -> Result<Vec<Event>, StoreError> {
+async fn take_events(session: &mut Session) -> Result<(Vec<Event>, ThreadRoots), StoreError> {
     let mut events = session.next_group().await?;
+    let mut roots = session.thread_roots().clone();
     while events.len() < TRANSACTION_EVENTS_MAX
         && let Some(Ok(more)) = session.next_group().now_or_never()
     {
         events.extend(more);
+        roots.merge(session.thread_roots());
     }
-    Ok(events)
+    Ok((events, roots))
 }
 
 /// Whether the event may change the user's contacts. Such changes are announced in the user's system log.

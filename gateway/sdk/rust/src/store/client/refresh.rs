@@ -15,7 +15,7 @@ use super::history::{Answer, HistoryReader};
 use super::names::WRITERS_INTERVAL;
 use super::{Store, StoreError, Update, Worker};
 use crate::session::is_retryable;
-use crate::{Connection, Error, Event, HistoryPage, Receipt};
+use crate::{Connection, Error, Event, Receipt, ThreadedPage};
 
 /// Maximum number of receipts in one request. It is within the server's limit.
 const REQUEST_ITEMS_MAX: u32 = 200;
@@ -107,7 +107,7 @@ impl Worker {
         for position in self.shared.with_store(move |store| store.stale_messages(&skipped, SINGLE_READS_MAX)).await? {
             let page = match history.read_one(connection, position).await? {
                 Answer::Page(page) => page,
-                Answer::Invisible => HistoryPage { records: Vec::new(), head: SeqId(u64::MAX), next_from: None },
+                Answer::Invisible => ThreadedPage { head: SeqId(u64::MAX), ..ThreadedPage::default() },
                 Answer::Postponed => {
                     self.shared.wake_refresh.notify_one();
                     break;

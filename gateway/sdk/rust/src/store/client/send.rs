@@ -42,7 +42,7 @@ impl Worker {
             }
             let (ids, messages): (Vec<_>, Vec<_>) = batch.into_iter().unzip();
             in_session.extend(&ids);
-            let Ok(tickets) = sender.send_all(messages).await else { return Ok(()) };
+            let Ok(tickets) = sender.send_all_in_threads(messages).await else { return Ok(()) };
             for pending in ids.into_iter().zip(tickets) {
                 if submitted.send(pending).await.is_err() {
                     return Ok(());

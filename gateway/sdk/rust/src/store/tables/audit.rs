@@ -17,7 +17,7 @@ use super::nicknames::want_nickname;
 use super::people::decode_user;
 use super::verify::page_query;
 use super::{Store, StoreError, Tables, encode_skipped};
-use crate::{HistoryPage, HistoryQuery, Record};
+use crate::{HistoryQuery, Record, ThreadedPage};
 
 impl Store {
     /// Lists at most `limit` users whose text is stored.
@@ -51,7 +51,7 @@ impl Store {
     pub(in crate::store) fn apply_probe(
         &self,
         (conversation, seq): (ConversationId, SeqId),
-        page: HistoryPage,
+        page: ThreadedPage,
     ) -> Result<bool, StoreError> {
         self.write(|tables| {
             let Some(before) = tables.find_message(conversation, seq)? else { return Ok(false) };
@@ -100,7 +100,7 @@ impl Store {
     pub(in crate::store) fn apply_sweep(
         &self,
         query: HistoryQuery,
-        page: Option<HistoryPage>,
+        page: Option<ThreadedPage>,
     ) -> Result<bool, StoreError> {
         self.write(|tables| {
             let Some(row) = tables.find_conversation(query.conversation)? else { return Ok(false) };

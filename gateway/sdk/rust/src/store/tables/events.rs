@@ -10,7 +10,7 @@ use super::account::read_repair_id;
 use super::conversation_row::ConversationRow;
 use super::conversations::decode_row;
 use super::{Store, StoreError, Tables};
-use crate::{Event, MessageChange, Record};
+use crate::{Event, MessageChange, Record, ThreadRoots};
 
 impl Store {
     /// Stores a session's events in one transaction: messages, conversations, highest seq_ids, the session cursor, and
@@ -19,16 +19,27 @@ impl Store {
     /// A [`Client`](crate::store::Client) calls this. To run a [`Session`](crate::Session) yourself, start it from
     /// [`Store::progress`] and pass all of its events, in order. Start it again after [`StoreError::Damaged`].
     pub fn apply(&self, events: &[Event]) -> Result<(), StoreError> {
-        self.write(|tables| tables.apply_events(events))
+        self.apply_with_threads(events, &ThreadRoots::default())
+    }
+
+    /// Like [`Store::apply`], and puts replies into their threads. `roots` is from
+    /// [`Session::thread_roots`](crate::Session::thread_roots).
+    pub fn apply_with_threads(&self, events: &[Event], roots: &ThreadRoots) -> Result<(), StoreError> {
+        self.write(|tables| tables.apply_events(events, roots))
     }
 
     /// Like [`Store::apply`], for a session that began at [`Store::repair_id`]. After another repair, its events no
     /// longer continue the stored data, so this stores nothing and returns false.
-    pub(in crate::store) fn apply_unless_repaired(&self, repair_id: i64, events: &[Event]) -> Result<bool, StoreError> {
+    pub(in crate::store) fn apply_unless_repaired(
+        &self,
+        repair_id: i64,
+        events: &[Event],
+        roots: &ThreadRoots,
+    ) -> Result<bool, StoreError> {
         self.write(|tables| {
             let is_continued = read_repair_id(tables.database)? == repair_id;
             if is_continued {
-                tables.apply_events(events)?;
+                tables.apply_events(events, roots)?;
             }
             Ok(is_continued)
         })
@@ -36,14 +47,14 @@ impl Store {
 }
 
 impl Tables<'_> {
-    fn apply_events(&mut self, events: &[Event]) -> Result<(), StoreError> {
-        events.iter().try_for_each(|event| self.apply_event(event))?;
+    fn apply_events(&mut self, events: &[Event], roots: &ThreadRoots) -> Result<(), StoreError> {
+        events.iter().try_for_each(|event| self.apply_event(event, roots))?;
         self.dequeue_acked_behind_latest_seq()
     }
 
-    fn apply_event(&mut self, event: &Event) -> Result<(), StoreError> {
+    fn apply_event(&mut self, event: &Event, roots: &ThreadRoots) -> Result<(), StoreError> {
         match event {
-            Event::Record(record) => self.apply_record(record),
+            Event::Record(record) => self.apply_record(record, roots),
             Event::Row(state) => self.apply_state(state),
             Event::Head(head) => self.apply_head(head),
             Event::Receipt(receipt) => self.apply_receipt(receipt),
@@ -55,7 +66,7 @@ impl Tables<'_> {
         }
     }
 
-    fn apply_record(&self, record: &Record) -> Result<(), StoreError> {
+    fn apply_record(&self, record: &Record, roots: &ThreadRoots) -> Result<(), StoreError> {
         let mut row = self.find_or_new_conversation(record.conversation)?;
         self.dequeue_confirmed_message(record)?;
         if record.seq_id <= row.highest {
@@ -75,6 +86,7 @@ impl Tables<'_> {
         }
         self.note_writer(record)?;
         self.apply_content(&row, record)?;
+        self.save_thread_root(record, roots)?;
         self.change_members(record)?;
         self.change_nicknames(record)?;
         self.save_conversation(&row)

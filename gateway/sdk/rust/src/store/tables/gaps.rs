@@ -6,7 +6,7 @@
 use skein_ids::{ConversationId, SeqId};
 
 use super::{Store, StoreError};
-use crate::Record;
+use crate::{Record, ThreadRoots};
 
 impl Store {
     /// The first stored message after history that the server cannot read, as when its copy is damaged. Show the user
@@ -19,7 +19,7 @@ impl Store {
     }
 
     /// Stores records, in order, that the session has yet to deliver. It applies them again when it does.
-    pub(in crate::store) fn apply_past_gap(&self, records: &[Record]) -> Result<(), StoreError> {
+    pub(in crate::store) fn apply_past_gap(&self, records: &[Record], roots: &ThreadRoots) -> Result<(), StoreError> {
         self.write(|tables| {
             for record in records {
                 let mut row = tables.find_or_new_conversation(record.conversation)?;
@@ -28,6 +28,7 @@ impl Store {
                     row.note_change(record);
                     row.advance_state(record, tables.user);
                     tables.apply_content(&row, record)?;
+                    tables.save_thread_root(record, roots)?;
                     tables.save_conversation(&row)?;
                 }
             }

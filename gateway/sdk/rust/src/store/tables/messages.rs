@@ -10,10 +10,10 @@ use super::conversation_row::ConversationRow;
 use super::nicknames::want_nickname;
 use super::search::index_message;
 use super::{Store, StoreError, Tables};
-use crate::{Conversation, HistoryPage, Record, StreamState};
+use crate::{Conversation, Record, StreamState, ThreadedPage};
 
 /// The largest seq_id that SQLite can compare.
-const SEQ_ID_MAX: u64 = i64::MAX as u64;
+pub(super) const SEQ_ID_MAX: u64 = i64::MAX as u64;
 /// The priority of a sender's profile: below the names in the conversation list, and above those of silent members.
 const SENDER_PRIORITY: u64 = 1;
 
@@ -97,7 +97,7 @@ impl Store {
         &self,
         conversation: ConversationId,
         from: SeqId,
-        page: HistoryPage,
+        page: ThreadedPage,
     ) -> Result<Option<usize>, StoreError> {
         self.write(|tables| {
             let is_current =
@@ -108,7 +108,8 @@ impl Store {
             tables.changed().timelines.insert(conversation);
             let mut added = 0;
             for record in page.records.into_iter().filter(is_stored_itself) {
-                added += usize::from(tables.add_message(&row, record)?);
+                added += usize::from(tables.add_message(&row, record.clone())?);
+                tables.save_thread_root(&record, &page.roots)?;
             }
             Ok(Some(added))
         })
@@ -144,7 +145,8 @@ impl Tables<'_> {
              VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13) \
              ON CONFLICT (conversation, seq_id) DO UPDATE \
              SET expires_at = nullif(?4, 0), quoted_seq_id = ?5, is_incoming = ?7, mentions_user = ?8, \
-                 is_changed = is_changed OR ?9, wire = ?10, is_streaming = ?11, author = ?12, quoted_author = ?13 \
+                 is_changed = is_changed OR ?9, wire = ?10, is_streaming = ?11, author = ?12, quoted_author = ?13, \
+                 thread = iif(?14, NULL, thread) \
              RETURNING id",
             params![
                 message.conversation.to_bytes(),
@@ -161,6 +163,7 @@ impl Tables<'_> {
                 message.stream_state() == Some(StreamState::Open),
                 author,
                 quoted_author,
+                message.removed,
             ],
             |row| row.get::<_, i64>(0),
         )?;

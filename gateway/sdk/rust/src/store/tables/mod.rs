@@ -46,6 +46,7 @@ mod schema;
 mod scrub;
 mod search;
 mod streams;
+mod threads;
 mod unconfirmed;
 mod unsent;
 mod verify;

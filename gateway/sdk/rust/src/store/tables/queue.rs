@@ -33,10 +33,10 @@ const NO_MESSAGE: QueueId = QueueId(0);
 pub(super) const LOST: u32 = 0;
 /// The query for [`decode_queued`].
 const SELECT_QUEUED: &str =
-    "SELECT wire, refusal, id, queued_at, id IN (SELECT queue_id FROM files), may_be_sent, edit_of FROM queue";
+    "SELECT wire, refusal, id, queued_at, id IN (SELECT queue_id FROM files), may_be_sent, edit_of, thread FROM queue";
 
-/// Messages in the form in which they are sent, in order.
-type ReadyMessages = Vec<(QueueId, Outgoing)>;
+/// Messages in the form in which they are sent, in order, each with the root of its thread or 0.
+type ReadyMessages = Vec<(QueueId, (Outgoing, SeqId))>;
 
 /// Identifies a message in the send queue. A later message has a higher id. It converts to and from a number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,6 +73,8 @@ pub struct QueuedMessage {
     pub is_editable: bool,
     /// Set if this is an edit that a restore has lost. Retrying it changes the message with this seq_id.
     pub edit_of: Option<SeqId>,
+    /// The root of the thread in which the message is a reply.
+    pub thread: Option<SeqId>,
 }
 
 /// The result of editing or cancelling a queued message.
@@ -100,13 +102,20 @@ impl Store {
         self.read(|tables| tables.list_queued(within))
     }
 
-    /// Appends a message to the queue. A message that is already queued keeps its position, id and files.
-    pub(in crate::store) fn enqueue(&self, message: &Outgoing, files: Vec<StagedFile>) -> Result<QueueId, StoreError> {
+    /// Appends a message to the queue, in the thread of the message `seq` unless that is 0. A message that is already
+    /// queued keeps its position, id and files.
+    pub(in crate::store) fn enqueue(
+        &self,
+        message: &Outgoing,
+        seq: SeqId,
+        files: Vec<StagedFile>,
+    ) -> Result<QueueId, StoreError> {
         self.write(|tables| {
             if let Some(id) = tables.find_queue_id(message)? {
                 return Ok(id);
             }
-            let id = tables.append_to_queue(&with_description(message.clone(), &files), None)?;
+            let thread = tables.find_thread_root(message.conversation, seq)?.or((seq != SeqId(0)).then_some(seq));
+            let id = tables.append_to_queue(&with_description(message.clone(), &files), None, thread)?;
             tables.attach_files(id, files)?;
             Ok(id)
         })
@@ -172,7 +181,8 @@ impl Store {
             for &id in ready.difference(&submitted).take(limit) {
                 if let Some(queued) = tables.find_queued(id)? {
                     tables.mark_as_sent(&queued)?;
-                    batch.push((id, with_media(tables.correct_future_id(id, queued.message)?, &queued.files)));
+                    let message = with_media(tables.correct_future_id(id, queued.message)?, &queued.files);
+                    batch.push((id, (message, queued.thread.unwrap_or_default())));
                 }
             }
             Ok((batch, submitted))
@@ -266,15 +276,27 @@ impl Tables<'_> {
         self.query_first(sql, key, |row| Ok(QueueId(row.get(0)?)))
     }
 
-    pub(super) fn append_to_queue(&self, message: &Outgoing, edit_of: Option<SeqId>) -> Result<QueueId, StoreError> {
+    pub(super) fn append_to_queue(
+        &self,
+        message: &Outgoing,
+        edit_of: Option<SeqId>,
+        thread: Option<SeqId>,
+    ) -> Result<QueueId, StoreError> {
         if self.queue_length()? >= QUEUED_MESSAGES_MAX {
             return Err(StoreError::QueueFull { limit: QUEUED_MESSAGES_MAX });
         }
         let (conversation, client_msg_id) = (message.conversation.to_bytes(), message.client_msg_id.0.to_be_bytes());
         self.execute(
-            "INSERT INTO queue (conversation, client_msg_id, queued_at, wire, edit_of, may_be_sent) \
-             VALUES (?1, ?2, ?3, ?4, ?5, 0)",
-            (conversation, client_msg_id, self.now.0, message.to_wire().encode_to_vec(), edit_of.map(|seq| seq.0)),
+            "INSERT INTO queue (conversation, client_msg_id, queued_at, wire, edit_of, thread, may_be_sent) \
+             VALUES (?1, ?2, ?3, ?4, ?5, ?6, 0)",
+            (
+                conversation,
+                client_msg_id,
+                self.now.0,
+                message.to_wire().encode_to_vec(),
+                edit_of.map(|seq| seq.0),
+                thread.map(|seq| seq.0),
+            ),
         )?;
         self.changed().timelines.insert(message.conversation);
         Ok(QueueId(self.database.last_insert_rowid()))
@@ -299,10 +321,14 @@ impl Tables<'_> {
     }
 
     /// Replaces a refused message with a new one at the end of the queue, which gets its files.
-    fn requeue(&self, QueuedMessage { id, message, edit_of, .. }: QueuedMessage) -> Result<QueueId, StoreError> {
+    fn requeue(
+        &self,
+        QueuedMessage { id, message, edit_of, thread, .. }: QueuedMessage,
+    ) -> Result<QueueId, StoreError> {
         self.move_files(id, NO_MESSAGE)?;
         self.execute("DELETE FROM queue WHERE id = ?1", (id.0,))?;
-        let id = self.append_to_queue(&Outgoing { client_msg_id: self.new_message_id()?, ..message }, edit_of)?;
+        let id =
+            self.append_to_queue(&Outgoing { client_msg_id: self.new_message_id()?, ..message }, edit_of, thread)?;
         self.move_files(NO_MESSAGE, id)?;
         Ok(id)
     }
@@ -363,6 +389,7 @@ fn decode_queued(row: &Row<'_>) -> rusqlite::Result<(QueuedMessage, bool)> {
         files: Vec::new(),
         is_editable: is_refused || !row.get::<_, bool>(5)?,
         edit_of: row.get::<_, Option<u64>>(6)?.map(SeqId),
+        thread: row.get::<_, Option<u64>>(7)?.map(SeqId),
     };
     Ok((queued, row.get(4)?))
 }

@@ -15,12 +15,12 @@ use super::codec::{decode_column, decode_record, encode_refusal, outgoing_from_w
 use super::messages::decode_position;
 use super::queue::LOST;
 use super::{QUEUED_MESSAGES_MAX, Store, StoreError, Tables, encode_skipped};
-use crate::{HistoryPage, Outgoing, Record, Refusal};
+use crate::{Outgoing, Record, Refusal, ThreadedPage};
 
 /// Lost messages fill the queue only up to this length, so that the user can still write. The others wait for room.
 const QUEUE_LENGTH_WITH_LOST_MAX: u32 = QUEUED_MESSAGES_MAX / 2;
 /// The query for [`decode_unconfirmed`].
-const SELECT_UNCONFIRMED: &str = "SELECT wire, id, seq_id, edited_at, edit_of FROM unconfirmed";
+const SELECT_UNCONFIRMED: &str = "SELECT wire, id, seq_id, edited_at, edit_of, thread FROM unconfirmed";
 /// The condition for the rows from the same conversation and restore as the row `?1`.
 const SIBLINGS: &str = "(conversation, history) = (SELECT conversation, history FROM unconfirmed WHERE id = ?1)";
 
@@ -33,6 +33,7 @@ struct Unconfirmed {
     seq_id: SeqId,
     edited_at: TimeMs,
     edit_of: Option<SeqId>,
+    thread: Option<SeqId>,
 }
 
 impl Store {
@@ -52,7 +53,7 @@ impl Store {
     }
 
     /// Applies the server's record at the position of the message `id`. Without a page, it has no such conversation.
-    pub(in crate::store) fn confirm(&self, id: i64, page: Option<HistoryPage>) -> Result<(), StoreError> {
+    pub(in crate::store) fn confirm(&self, id: i64, page: Option<ThreadedPage>) -> Result<(), StoreError> {
         self.write(|tables| {
             let sql = format!("{SELECT_UNCONFIRMED} WHERE id = ?1");
             let Some(own) = tables.query_first(&sql, (id,), decode_unconfirmed)? else { return Ok(()) };
@@ -78,13 +79,15 @@ impl Store {
         );
         self.write(|tables| {
             let room = QUEUE_LENGTH_WITH_LOST_MAX.saturating_sub(tables.queue_length()?);
-            for Unconfirmed { id, mut message, edit_of, .. } in tables.query_all(&sql, (room,), decode_unconfirmed)? {
+            for Unconfirmed { id, mut message, edit_of, thread, .. } in
+                tables.query_all(&sql, (room,), decode_unconfirmed)?
+            {
                 if edit_of.is_some() {
                     message.client_msg_id = tables.new_message_id()?;
                 }
                 if tables.find_queue_id(&message)?.is_none() {
                     let refusal = lost_refusal(if edit_of.is_some() { "edit" } else { "message" });
-                    tables.save_outcome(tables.append_to_queue(&message, edit_of)?, &Err(refusal))?;
+                    tables.save_outcome(tables.append_to_queue(&message, edit_of, thread)?, &Err(refusal))?;
                 }
                 tables.delete_unconfirmed(id)?;
             }
@@ -119,8 +122,9 @@ impl Tables<'_> {
         let Record { conversation, seq_id, client_msg_id, kind, content, extras, expires_at, changes, .. } = message;
         let wire = Outgoing { conversation, client_msg_id, kind, content, extras }.to_wire().encode_to_vec();
         self.execute(
-            "INSERT INTO unconfirmed (conversation, history, seq_id, expires_at, wire, edited_at, edit_of) \
-             VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, iif(?7, ?3, NULL))",
+            "INSERT INTO unconfirmed (conversation, history, seq_id, expires_at, wire, edited_at, edit_of, thread) \
+             VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, iif(?7, ?3, NULL), \
+                     (SELECT thread FROM messages WHERE conversation = ?1 AND seq_id = ?3))",
             params![conversation.to_bytes(), history, seq_id.0, expires_at.0, wire, changes.edited_at.0, is_on_server],
         )
     }
@@ -155,6 +159,7 @@ fn decode_unconfirmed(row: &Row<'_>) -> rusqlite::Result<Unconfirmed> {
         seq_id: SeqId(row.get(2)?),
         edited_at: TimeMs(row.get(3)?),
         edit_of: row.get::<_, Option<u64>>(4)?.map(SeqId),
+        thread: row.get::<_, Option<u64>>(5)?.map(SeqId),
     })
 }
 

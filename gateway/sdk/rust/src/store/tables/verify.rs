@@ -14,7 +14,7 @@ use super::conversation_row::ConversationRow;
 use super::conversations::decode_row;
 use super::messages::{decode_position, is_stored_itself};
 use super::{Store, StoreError, Tables, encode_skipped};
-use crate::{HistoryPage, HistoryQuery, Interest, Record};
+use crate::{HistoryQuery, Interest, Record, ThreadedPage};
 
 /// Number of records that one request compares. A page is small, because other replies wait behind it on a slow link.
 const PAGE_RECORDS: u32 = 50;
@@ -54,7 +54,7 @@ impl Store {
 
     /// Applies the answer to a request from [`Store::next_verification`]. Without a page, the server has refused the
     /// request for good, and the messages stay as they are.
-    pub(in crate::store) fn verify(&self, query: HistoryQuery, page: Option<HistoryPage>) -> Result<(), StoreError> {
+    pub(in crate::store) fn verify(&self, query: HistoryQuery, page: Option<ThreadedPage>) -> Result<(), StoreError> {
         self.write(|tables| {
             let Some(mut row) = tables.find_conversation(query.conversation)? else { return Ok(()) };
             let Some((first, last)) = row.unverified.filter(|&(_, last)| last == query.from) else { return Ok(()) };
@@ -85,7 +85,7 @@ impl Store {
     pub(in crate::store) fn refresh_message(
         &self,
         (conversation, seq): (ConversationId, SeqId),
-        page: HistoryPage,
+        page: ThreadedPage,
     ) -> Result<(), StoreError> {
         self.write(|tables| tables.refresh_message((conversation, seq), page))
     }
@@ -95,13 +95,13 @@ impl Tables<'_> {
     pub(super) fn refresh_message(
         &self,
         (conversation, seq): (ConversationId, SeqId),
-        page: HistoryPage,
+        page: ThreadedPage,
     ) -> Result<(), StoreError> {
         let row = self.find_or_new_conversation(conversation)?;
         if page.head < row.last_change.max(seq) {
             return Ok(());
         }
-        self.reconcile(&row, (seq, seq), page.records)
+        self.reconcile(&row, (seq, seq), page)
     }
 
     /// Applies the answer to a [`page_query`]. Returns the seq_id at which to go on, unless `first` has been reached.
@@ -110,12 +110,12 @@ impl Tables<'_> {
         row: &ConversationRow,
         first: SeqId,
         query: HistoryQuery,
-        page: HistoryPage,
+        page: ThreadedPage,
     ) -> Result<Option<SeqId>, StoreError> {
         // The range may have grown since the request was made.
         let beyond = (query.to > first).then(|| SeqId(query.to.0 - 1));
         let rest = page.next_from.or(beyond).filter(|&next| next >= first);
-        self.reconcile(row, (rest.map_or(first, SeqId::next), query.from.min(row.highest)), page.records)?;
+        self.reconcile(row, (rest.map_or(first, SeqId::next), query.from.min(row.highest)), page)?;
         Ok(rest)
     }
 
@@ -124,13 +124,14 @@ impl Tables<'_> {
         self.execute(sql, (conversation.to_bytes(), seq.0))
     }
 
-    /// Makes the stored messages from `first` to `last` equal to `records`, which are all that the server shows of that
-    /// range. Stored announcements stay, because history also omits those that merely lie between expired messages.
+    /// Makes the stored messages from `first` to `last` equal to those of `page`, which are all that the server shows
+    /// of that range. Stored announcements stay, because history also omits those that merely lie between expired
+    /// messages.
     fn reconcile(
         &self,
         row: &ConversationRow,
         (first, last): (SeqId, SeqId),
-        records: Vec<Record>,
+        page: ThreadedPage,
     ) -> Result<(), StoreError> {
         let conversation = row.state.conversation;
         let range = (conversation.to_bytes(), first.0, last.0);
@@ -140,10 +141,11 @@ impl Tables<'_> {
         let is_compared = |record: &Record| {
             record.conversation == conversation && (first..=last).contains(&record.seq_id) && is_stored_itself(record)
         };
-        for record in records.into_iter().filter(is_compared) {
+        for record in page.records.into_iter().filter(is_compared) {
             let seq = record.seq_id;
             recalled.extend(record.removed.then_some(seq));
-            if self.replace_message(row, record)? {
+            if self.replace_message(row, record.clone())? {
+                self.save_thread_root(&record, &page.roots)?;
                 gone.remove(&seq);
             }
         }

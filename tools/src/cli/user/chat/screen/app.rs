@@ -81,6 +81,8 @@ pub enum Mode {
     Select,
     /// The user is writing a reply to the quoted message.
     Reply(Quote),
+    /// The user is writing in the thread of the quoted message.
+    ReplyInThread(Quote),
     /// Rewriting this message.
     Edit(Box<Record>),
     /// Typing a reaction to this message.

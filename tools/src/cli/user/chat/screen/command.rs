@@ -19,6 +19,7 @@ const HELP: &[(&str, &[(&str, &str)])] = &[
             ("Alt-Enter", "Start a new line"),
             ("Ctrl-S", "Select a message; Up and Down move"),
             ("r, e, +, d", "Reply to, edit, react to or recall it"),
+            ("t", "Reply in its thread"),
         ],
     ),
     (

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 use fanout::service::is_same_name;
 use gateway::client::{Extras, NewMarks, Outgoing, Quote, Record};
-use logstore::id::{ConversationId, TimeMs, UserId};
-use skein_client::store::{Page, StoreError};
+use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use skein_client::store::{Page, QueuedMessage, StoreError};
 use terminput::KeyCode;
 
 use super::app::{App, Mode, Status};
 use super::command::{self, Command, ConversationCommand, Input};
 use super::input::{Action, Handled};
-use super::message::{is_group, is_system_log};
+use super::message::{EARLIER_MESSAGE, is_group, is_system_log};
 use super::overlay::PickerKind;
 use super::request::Request;
 use crate::common::time::now_ms;
@@ -58,6 +58,7 @@ impl App {
         };
         match (key, record.text().filter(|_| record.sender == self.user_id()).map(str::to_owned)) {
             (KeyCode::Char('r') | KeyCode::Enter, _) => self.mode = Mode::Reply(self.build_quote(&record)?),
+            (KeyCode::Char('t'), _) => self.mode = Mode::ReplyInThread(self.build_quote(&record)?),
             (KeyCode::Char('e'), Some(text)) => {
                 self.set_draft_aside(text);
                 self.mode = Mode::Edit(record);
@@ -91,13 +92,17 @@ impl App {
         let conversation = history.conversation;
         let mentions = self.find_mentions(conversation, &text)?;
         self.editor.submit();
-        let reply_to = match self.return_to_composing() {
-            Mode::Reply(quote) => Some(quote),
-            _ => None,
+        let (reply_to, thread) = match self.return_to_composing() {
+            Mode::Reply(quote) => (Some(quote), None),
+            Mode::ReplyInThread(quote) => (None, Some(SeqId(quote.seq_id))),
+            _ => (None, None),
         };
         let extras = Extras { mentions, reply_to, ..Extras::default() };
-        let message = Outgoing { extras, ..Outgoing::text(conversation, text, self.store.clock()?) };
-        Ok(Some(Action::Send(Box::new(message))))
+        let message = Box::new(Outgoing { extras, ..Outgoing::text(conversation, text, self.store.clock()?) });
+        Ok(Some(match thread {
+            Some(seq) => Action::SendInThread(message, seq),
+            None => Action::Send(message),
+        }))
     }
 
     fn submit_edit_or_reaction(&mut self) -> Option<Action> {
@@ -183,6 +188,16 @@ impl App {
         let Some(history) = &self.history else { return Ok(None) };
         let record = history.selected().map(|seq| self.store.message(history.conversation, seq)).transpose()?;
         Ok(record.flatten().filter(|record| record.kind.is_countable() && !record.removed).map(Box::new))
+    }
+
+    /// Returns the mode in which a queued message is written again.
+    pub fn mode_for(&mut self, queued: QueuedMessage) -> Result<Mode, StoreError> {
+        let Some(root) = queued.thread else {
+            return Ok(queued.message.extras.reply_to.map_or(Mode::Compose, Mode::Reply));
+        };
+        let quote = self.store.message(queued.message.conversation, root)?.map(|root| self.build_quote(&root));
+        let unknown = || Quote { seq_id: root.0, sender: 0, preview: EARLIER_MESSAGE.into() };
+        Ok(Mode::ReplyInThread(quote.transpose()?.unwrap_or_else(unknown)))
     }
 
     fn build_quote(&mut self, record: &Record) -> Result<Quote, StoreError> {

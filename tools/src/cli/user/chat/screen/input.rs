@@ -28,6 +28,8 @@ pub enum Action {
     Redraw,
     /// Add a message to the send queue.
     Send(Box<Outgoing>),
+    /// The same for a reply in the thread of the message with this seq_id.
+    SendInThread(Box<Outgoing>, SeqId),
     /// Move the conversation's last queued text back to the editor.
     Unsend(ConversationId),
     /// Queue the conversation's messages that the server refused, so that they are sent again.

@@ -4,7 +4,7 @@
 //! so a message cannot imitate another sender's heading.
 
 use chrono::{DateTime, Datelike, Local};
-use gateway::client::{Changes, Conversation, ConversationName, Extras, Record};
+use gateway::client::{Changes, Conversation, ConversationName, Extras, Quote, Record};
 use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use ratatui_core::style::Style;
@@ -23,6 +23,8 @@ const DESCRIPTION_CELLS_MAX: usize = 200;
 const SUMMARY_BYTES_MAX: usize = 1024;
 /// The cells to the left of a message's content: the selection mark and an indent.
 const MARGIN_CELLS: usize = 3;
+/// The words for a quoted message or a root whose text is not known.
+pub const EARLIER_MESSAGE: &str = "(an earlier message)";
 
 /// Describes users, conversations and records in words. It caches names, so replace it when the store changes.
 pub struct ChatTextFormatter {
@@ -175,7 +177,7 @@ impl<'a> RowWriter<'a> {
     /// Renders the screen rows of a message that is still in the send queue.
     pub fn write_queued(&mut self, queued: &QueuedMessage) -> Result<(), StoreError> {
         self.write_heading(queued.message.conversation, self.user, queued.queued_at)?;
-        self.write_quote(queued.message.conversation, &queued.message.extras)?;
+        self.write_context(queued.message.conversation, &queued.message.extras, queued.thread)?;
         self.write_text(&String::from_utf8_lossy(&queued.message.content), MUTED);
         match &queued.refusal {
             Some(_) if queued.is_lost() && queued.edit_of.is_some() => {
@@ -208,7 +210,8 @@ impl<'a> RowWriter<'a> {
 
     fn write_message(&mut self, record: &Record) -> Result<(), StoreError> {
         self.write_heading(record.conversation, record.sender, record.sent_at)?;
-        self.write_quote(record.conversation, &record.extras)?;
+        let thread = self.store.thread_root(record.conversation, record.seq_id)?;
+        self.write_context(record.conversation, &record.extras, thread)?;
         let content = self.describer.content(record)?;
         let style = match record.sender != self.user && record.extras.calls(self.user) {
             _ if record.removed => MUTED,
@@ -220,6 +223,11 @@ impl<'a> RowWriter<'a> {
             self.append_label(label, ATTENTION);
         } else if record.is_edited() {
             self.append_label("(edited)", MUTED);
+        }
+        match self.store.thread_summary(record.conversation, record.seq_id)?.map(|thread| thread.count) {
+            Some(1) => self.append_label("(1 reply)", ACCENT),
+            Some(count) => self.append_label(&format!("({count} replies)"), ACCENT),
+            None => {}
         }
         Ok(())
     }
@@ -239,10 +247,23 @@ impl<'a> RowWriter<'a> {
         Ok(())
     }
 
+    /// Writes the root of a message's thread, and the message that it quotes if that is another.
+    fn write_context(
+        &mut self,
+        conversation: ConversationId,
+        extras: &Extras,
+        thread: Option<SeqId>,
+    ) -> Result<(), StoreError> {
+        if let Some(root) = thread {
+            self.write_quote(conversation, "↳ in the thread of", &Quote { seq_id: root.0, ..Quote::default() })?;
+        }
+        let quote = extras.reply_to.as_ref().filter(|quote| Some(SeqId(quote.seq_id)) != thread);
+        quote.map_or(Ok(()), |quote| self.write_quote(conversation, "┌", quote))
+    }
+
     /// Writes the message that a reply quotes. The locally stored original is preferred over the quoted text, because
     /// the reply's sender can put anything in the quote.
-    fn write_quote(&mut self, conversation: ConversationId, extras: &Extras) -> Result<(), StoreError> {
-        let Some(quote) = &extras.reply_to else { return Ok(()) };
+    fn write_quote(&mut self, conversation: ConversationId, mark: &str, quote: &Quote) -> Result<(), StoreError> {
         let text = match self.store.message(conversation, SeqId(quote.seq_id))? {
             Some(quoted) => {
                 format!(
@@ -251,10 +272,10 @@ impl<'a> RowWriter<'a> {
                     self.describer.marked_content(&quoted)?
                 )
             }
-            None if quote.preview.is_empty() => "(an earlier message)".into(),
+            None if quote.preview.is_empty() => EARLIER_MESSAGE.into(),
             None => quote.preview.clone(),
         };
-        self.write_indented(Span::styled(truncate(&format!("┌ {text}"), self.content_width()), MUTED));
+        self.write_indented(Span::styled(truncate(&format!("{mark} {text}"), self.content_width()), MUTED));
         Ok(())
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use gateway::client::{Event as SessionEvent, Outgoing};
 use logstore::RecordKind;
-use logstore::id::ConversationId;
+use logstore::id::{ConversationId, SeqId};
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Color;
 use ratatui_core::terminal::{Terminal, TerminalOptions, Viewport};
@@ -27,7 +27,7 @@ use crate::cli::user::identity::Identity;
 use crate::cli::user::stop::shutdown_signal;
 use crate::common::exit::Failure;
 use crate::common::output::escape_controls;
-use app::{App, Mode, Status};
+use app::{App, Status};
 use input::Action;
 use request::{PostRequestAction, to_failure};
 
@@ -145,7 +145,8 @@ impl Screen {
                 self.input.suspend()?;
                 self.clear()?;
             }
-            Action::Send(message) => self.queue_message(*message).await,
+            Action::Send(message) => self.queue_message(*message, SeqId(0)).await,
+            Action::SendInThread(message, seq) => self.queue_message(*message, seq).await,
             Action::Unsend(conversation) => self.unsend(conversation).await?,
             Action::Retry(conversation) => {
                 for id in self.list_refused_messages(conversation)? {
@@ -166,23 +167,23 @@ impl Screen {
     }
 
     /// Adds a message to the send queue or, if that fails, returns its text to the editor.
-    async fn queue_message(&mut self, message: Outgoing) {
+    async fn queue_message(&mut self, message: Outgoing, thread: SeqId) {
         let text = String::from_utf8_lossy(&message.content).into_owned();
-        if let Err(error) = self.client.send(message).await {
+        if let Err(error) = self.client.send_in_thread(message, thread, Vec::new()).await {
             self.app.editor.replace(text);
             self.app.show_error(&format!("not sent: {error}"));
         }
         self.app.note_store_change();
     }
 
-    /// Takes the conversation's last queued text out of the queue, and puts it in the editor with its quote.
+    /// Takes the conversation's last queued text out of the queue, and puts it in the editor with its quote or thread.
     async fn unsend(&mut self, conversation: ConversationId) -> Result<(), StoreError> {
         let queued = self.client.store().queued(Some(conversation))?;
         match queued.into_iter().rfind(|queued| queued.message.kind == RecordKind::TEXT) {
             None => self.app.show_error("this conversation has no unsent text"),
             Some(queued) if self.client.cancel(queued.id).await? == QueueChange::Done => {
                 self.app.editor.replace(String::from_utf8_lossy(&queued.message.content).into_owned());
-                self.app.mode = queued.message.extras.reply_to.map_or(Mode::Compose, Mode::Reply);
+                self.app.mode = self.app.mode_for(queued)?;
             }
             Some(_) => self.app.show_error("too late: the message may have reached the server"),
         }

@@ -7,6 +7,7 @@ use gateway::wire::proto;
 use logstore::id::{ConversationId, SeqId, ServerMsgId, TimeMs, UserId};
 use ratatui_core::backend::TestBackend;
 use ratatui_core::terminal::Terminal;
+use skein_client::ThreadRoots;
 use skein_client::store::{Store, Update};
 
 use super::app::App;
@@ -55,6 +56,24 @@ fn control_characters_in_titles_messages_quotes_and_reactions_are_shown_as_escap
         assert_eq!(screen.matches("\\u{1b}[2J").count(), copies, "{keys:?}: {screen}");
         assert!(!screen.contains(is_terminal_control));
     }
+}
+
+#[test]
+fn a_reply_is_marked_with_its_root_which_shows_its_count() {
+    let mut chat = TestChat::new(80, 24);
+    let group = chat.add_group("trip");
+    chat.receive(group, "where to?");
+    let root = chat.app.store.message(group, SeqId(1)).unwrap().unwrap();
+    let (reply, mut roots) = (Record { seq_id: SeqId(2), content: "the lake".into(), ..root }, ThreadRoots::default());
+    roots.insert(&reply, SeqId(1));
+    chat.app.store.apply_with_threads(&[Event::Record(reply)], &roots).unwrap();
+    chat.apply(Event::CaughtUp);
+    chat.assert_shows(&["where to? (1 reply)", "↳ in the thread of 2: where to?", "the lake"]);
+
+    chat.press("\x13t");
+    chat.assert_shows(&["Reply in the thread of: the lake"]);
+    let actions = chat.press("agreed\r");
+    assert!(matches!(&actions[..], [Action::SendInThread(sent, SeqId(2))] if sent.content == "agreed"), "{actions:?}");
 }
 
 #[test]

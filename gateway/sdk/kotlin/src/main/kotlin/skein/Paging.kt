@@ -1,4 +1,4 @@
-// The flows that can be paged: the conversation list and a timeline.
+// The flows that can be paged: the conversation list, a timeline and a thread.
 
 package skein
 
@@ -15,7 +15,11 @@ fun SkeinClient.liveConversations(pageSize: Int = 100): LiveConversations = Live
 
 /** Returns a conversation's timeline, in pages of up to 200 messages. */
 fun SkeinClient.liveTimeline(conversation: String, pageSize: Int = 50): LiveTimeline =
-    LiveTimeline(this, conversation, pageSize)
+    LiveTimeline { observeTimeline(conversation, pageSize) }
+
+/** Returns the timeline of the message [root] and its replies. */
+fun SkeinClient.liveThread(conversation: String, root: Long, pageSize: Int = 50): LiveTimeline =
+    LiveTimeline { observeThread(conversation, root, pageSize) }
 
 /** The conversation list. It holds no resources while nobody collects [snapshots]. */
 class LiveConversations internal constructor(client: SkeinClient, pageSize: Int) {
@@ -29,11 +33,11 @@ class LiveConversations internal constructor(client: SkeinClient, pageSize: Int)
 }
 
 /**
- * A conversation's messages. It holds no resources while nobody collects [snapshots]. Its methods move the timeline of
- * each current collector, and do nothing if there is none.
+ * The messages of a conversation or a thread. It holds no resources while nobody collects [snapshots]. Its methods move
+ * the timeline of each current collector, and do nothing if there is none.
  */
-class LiveTimeline internal constructor(client: SkeinClient, conversation: String, pageSize: Int) {
-    private val observers = OpenObservers({ client.observeTimeline(conversation, pageSize) }, TimelineObserver::cancel)
+class LiveTimeline internal constructor(open: () -> TimelineObserver) {
+    private val observers = OpenObservers(open, TimelineObserver::cancel)
 
     /** The timeline, now and when it changes. Each collector begins with the newest page. */
     val snapshots: Flow<TimelineSnapshot> = observers.asFlow { next() }

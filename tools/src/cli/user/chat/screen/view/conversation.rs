@@ -90,6 +90,7 @@ fn editor_mode_label(app: &mut App) -> Result<Option<String>, StoreError> {
             let conversation = app.open_conversation_id().unwrap_or_default();
             format!("Reply to {}: {}", app.describer.name(conversation, UserId(quote.sender))?, quote.preview)
         }
+        Mode::ReplyInThread(quote) => format!("Reply in the thread of: {}", quote.preview),
         Mode::Edit(_) => "Edit your message".into(),
         Mode::React(_) => format!("Type a reaction, or press Enter for {DEFAULT_REACTION}"),
         Mode::ConfirmRecall(_) => "Recall this message for everyone? (y/n)".into(),

@@ -101,7 +101,9 @@ fn key_hints_longest_first(app: &App) -> &'static [&'static str] {
         (Some(Overlay::Page(_)), _) => &["↑↓ scroll  Esc close", "Esc close"],
         (None, Mode::Compose) if matches!(app.status, Status::Offline(_)) => &["F1 help"],
         (None, Mode::Compose) => &["Tab next  ^T go to  ^F search  ^S select  F1 help", "^T go to  F1 help", "F1 help"],
-        (None, Mode::Select) => &["↑↓ move  r reply  e edit  + react  d recall  Esc back", "r e + d  Esc back"],
+        (None, Mode::Select) => {
+            &["↑↓ move  r reply  t thread  e edit  + react  d recall  Esc back", "r t e + d  Esc back"]
+        }
         (None, Mode::ConfirmRecall(_)) => &["y recall  n keep"],
         (None, _) => &["Enter send  Esc cancel", "Esc cancel"],
     }
