@@ -24,6 +24,26 @@ fn assert_refused(answer: CommandOutput, code: i32, words: &str) {
 }
 
 #[test]
+fn replies_are_sent_to_a_thread_and_read_from_it() {
+    let env = TestNode::new();
+    env.sign_in("alice");
+    env.run_with_input(&["send", "--to", "bob"], b"lunch?\nunrelated\n").done();
+    env.run_with_input(&["send", "--to", "bob", "--thread", "1"], b"noon\nor one\n").done();
+    let history = |more: &[&str]| env.run(&[&["history", "--with", "bob"], more].concat());
+    let thread = history(&["--thread", "1", "-o", "json"]).done().json();
+    assert_eq!(seq_ids(&thread), [1, 3, 4]);
+    assert_eq!([&thread[0]["replies"], &thread[0]["newest_reply"], &thread[2]["thread"]], [2, 4, 1]);
+    assert_eq!(seq_ids(&history(&["--thread", "1", "--newest", "--limit", "1", "-o", "json"]).done().json()), [1, 4]);
+    let table = history(&[]).done().stdout_text();
+    assert!(table.contains("lunch? (2 replies)") && table.contains("noon (in thread 1)"), "{table}");
+    assert_eq!(env.run(&["tail", "--once", "--with", "bob", "-o", "json"]).done().json()[3]["thread"], 1);
+
+    assert_refused(env.run(&["send", "--to", "bob", "--thread", "9", "early"]), 3, "bad_range");
+    assert_refused(env.run(&["send", "--to", "bob", "--thread", "3", "nested"]), 3, "bad_field");
+    assert_refused(history(&["--thread", "0"]), 2, "--thread");
+}
+
+#[test]
 fn users_can_register_send_and_read_a_conversation() {
     let env = TestNode::new();
     let input = b"correct horse\n";

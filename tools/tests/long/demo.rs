@@ -97,13 +97,15 @@ fn assert_ends_with_a_url_and_two_accounts_that_can_log_in(output: &str) {
 
 fn assert_lived_in(env: &TestNode) {
     let mut conversations = Vec::new();
-    for (name, expected) in [("carol", [0, 0, 1, 1]), ("bob", [2, 1, 0, 2]), ("alice", [4, 0, 1, 0])] {
+    for (name, expected) in [("carol", [0, 0, 1, 2]), ("bob", [2, 1, 0, 1]), ("alice", [4, 0, 1, 0])] {
         env.sign_in(name);
         conversations = env.run(&["conversations", "-o", "json"]).done().json();
         let unread: Vec<_> = conversations.iter().map(|row| row["unread"].as_u64().unwrap()).collect();
         assert_eq!(unread, expected, "{name}: {conversations:?}");
     }
     assert_eq!(env.texts().len(), 4);
+    let thread = env.run(&["history", "--group", "welcome", "--thread", "3", "-o", "json"]).done().json();
+    assert_eq!((thread.len(), &thread[0]["replies"]), (3, &json!(2)), "{thread:?}");
 
     let group = conversations[0]["conversation"].as_str().unwrap();
     let history = env.run(&["history", "--group", group, "-o", "json"]).done().json();
@@ -114,7 +116,7 @@ fn assert_lived_in(env: &TestNode) {
 
 /// Returns each group's name and number of records, including the record that created it.
 fn expected_group_sizes() -> Vec<(String, u64)> {
-    let mut sizes = BTreeMap::from([("welcome".to_owned(), 5), ("Saturday hike".to_owned(), 7)]);
+    let mut sizes = BTreeMap::from([("welcome".to_owned(), 6), ("Saturday hike".to_owned(), 7)]);
     for message in SAMPLE.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
         let name = message["conversation"].as_str().unwrap();
         assert!(name.parse::<uuid::Uuid>().is_err(), "{name} is not a readable name");

@@ -24,6 +24,8 @@ pub struct Message {
     /// Whether the demo's picture is attached.
     #[serde(default)]
     pub has_picture: bool,
+    /// The text of the earlier message in whose thread this one is a reply.
+    pub thread: Option<String>,
 }
 
 impl Script {
@@ -39,6 +41,7 @@ impl Script {
             sender: name(&chat.messages[index as usize].sender),
             text: chat.text(index).to_owned(),
             has_picture: false,
+            thread: None,
         };
         let script = |conversation: &Conversation| Script {
             group: Some(conversation.id.clone()),

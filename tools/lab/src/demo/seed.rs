@@ -3,6 +3,7 @@
 //! Invariant: seeding is idempotent. It reads what the node has and adds only the rest, so it can be interrupted at any
 //! point. Fixed message ids would not do, because the server remembers an id only for a limited time.
 
+use std::collections::HashMap;
 use std::io::Cursor;
 use std::time::Duration;
 
@@ -73,11 +74,14 @@ async fn seed_conversation(script: &Script, server: &str, accounts: &[Account]) 
         let sender = script.members.iter().position(|name| *name == message.sender);
         missing.push((&members[sender.with_context(|| format!("{} is not a member", message.sender))?], message));
     }
-    let mut head = members[0].discard_stored(conversation, &mut missing).await?;
+    let mut positions = HashMap::new();
+    let mut head = members[0].discard_stored(conversation, &mut missing, &mut positions).await?;
     for (sender, message) in missing {
         // A sender reads before replying, so only what follows their last message stays unread.
         sender.connection.read(&[(conversation, head)]).await?;
-        head = sender.send(conversation, message).await?;
+        let root = message.thread.as_deref().and_then(|text| positions.get(text).copied());
+        head = sender.send(conversation, message, root.unwrap_or_default()).await?;
+        positions.insert(&message.text, head);
         // Apps draw their "new messages" line at the read position, which must not be above the user's own message.
         sender.connection.read(&[(conversation, head)]).await?;
     }
@@ -114,11 +118,13 @@ impl Member {
         }
     }
 
-    /// Removes the entries of `messages` that the conversation already has. Returns its newest seq_id.
-    async fn discard_stored(
+    /// Removes the entries of `messages` that the conversation already has, and notes their seq_ids in `positions`.
+    /// Returns its newest seq_id.
+    async fn discard_stored<'a>(
         &self,
         conversation: ConversationId,
-        messages: &mut Vec<(&Member, &Message)>,
+        messages: &mut Vec<(&Member, &'a Message)>,
+        positions: &mut HashMap<&'a str, SeqId>,
     ) -> Result<SeqId, Error> {
         let mut query =
             HistoryQuery { conversation, from: SeqId(1), to: SeqId(0), limit: PAGE_ITEMS, newest_first: false };
@@ -131,7 +137,7 @@ impl Member {
                     .iter()
                     .position(|(sender, message)| record.sender == sender.user.id && record.content == message.text);
                 if let Some(index) = stored {
-                    messages.remove(index);
+                    positions.insert(&messages.remove(index).1.text, record.seq_id);
                 }
             }
             let Some(next) = page.next_from else { return Ok(page.head) };
@@ -139,14 +145,14 @@ impl Member {
         }
     }
 
-    async fn send(&self, conversation: ConversationId, message: &Message) -> anyhow::Result<SeqId> {
+    async fn send(&self, conversation: ConversationId, message: &Message, root: SeqId) -> anyhow::Result<SeqId> {
         let mut outgoing = Outgoing::text(conversation, &message.text, self.clock);
         if message.has_picture {
             outgoing.kind = RecordKind::IMAGE;
             outgoing.extras.preview = message.text.clone();
             outgoing.extras.media.push(self.upload_picture(conversation).await?.0);
         }
-        let outcome = self.connection.send(1, &[outgoing]).await?.pop().context("the node acknowledged no message")?;
+        let outcome = self.connection.send_in_thread(1, &outgoing, root).await?;
         Ok(outcome.map_err(Error::Refused)?.seq_id)
     }
 

@@ -15,7 +15,7 @@ use gateway::client::{
     Ticket,
 };
 use logstore::RecordKind;
-use logstore::id::{ClientMsgId, ConversationId};
+use logstore::id::{ClientMsgId, ConversationId, SeqId};
 use serde::Serialize;
 use tokio::sync::mpsc;
 use uuid::Uuid;
@@ -41,6 +41,7 @@ Examples:
   skein send --to bob hello, how are you
   skein send --group welcome 'good morning'
   skein send --to bob --file duck.png 'look, a duck'
+  skein send --group welcome --thread 3 'a reply in the thread of message 3'
   ls | skein send --to bob -o json
 
 Prints one line per message, in order, once it is durable or refused.
@@ -58,6 +59,9 @@ pub struct Args {
     /// Reply to the message with this seq_id
     #[arg(long, value_name = "SEQ")]
     reply_to: Option<u64>,
+    /// Send to the thread of the message with this seq_id
+    #[arg(long, value_name = "SEQ", value_parser = clap::value_parser!(u64).range(1..))]
+    thread: Option<u64>,
     /// Mention this user; may be repeated
     #[arg(long, value_name = "NAME")]
     mention: Vec<String>,
@@ -148,7 +152,8 @@ pub async fn run(mut args: Args, globals: &GlobalOptions, printer: &mut Printer)
     let sender = session.sender();
     let (queue, unprinted) = mpsc::channel(UNPRINTED_ACKS_MAX);
     let giving = async {
-        let messages = MessageSubmitter { conversation, kind, extras, sender, queue };
+        let root = SeqId(args.thread.unwrap_or(0));
+        let messages = MessageSubmitter { conversation, root, kind, extras, sender, queue };
         // Read from stdin only if there is neither text nor an attachment, because an attachment without text is a
         // valid message.
         if args.text.is_empty() && args.media.is_empty() {
@@ -197,6 +202,8 @@ fn fail_if_any_refused(tally: SendCounts) -> Result<(), Failure> {
 /// message's result.
 struct MessageSubmitter {
     conversation: ConversationId,
+    /// The root of the messages' thread, or 0.
+    root: SeqId,
     kind: RecordKind,
     extras: Extras,
     sender: SessionSender,
@@ -220,9 +227,9 @@ impl MessageSubmitter {
 
     async fn submit_batch(&self, texts: Vec<Vec<u8>>, id: Option<Uuid>) -> Result<(), Failure> {
         let clock = self.sender.clock();
-        let messages: Vec<_> = texts.into_iter().map(|text| self.build_message(text, id, clock)).collect();
-        let ids: Vec<_> = messages.iter().map(|message| message.client_msg_id).collect();
-        let tickets = self.sender.send_all(messages).await?;
+        let messages: Vec<_> = texts.into_iter().map(|text| (self.build_message(text, id, clock), self.root)).collect();
+        let ids: Vec<_> = messages.iter().map(|(message, _)| message.client_msg_id).collect();
+        let tickets = self.sender.send_all_in_threads(messages).await?;
         for each in ids.into_iter().zip(tickets) {
             if self.queue.send(each).await.is_err() {
                 break;

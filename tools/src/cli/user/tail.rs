@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args as ClapArgs;
-use gateway::client::{Backlog, Event, HistoryQuery, Progress, Record, Session, SessionOptions};
+use gateway::client::{Backlog, Event, HistoryQuery, Progress, Record, Session, SessionOptions, ThreadRoots};
 use hashbrown::HashMap;
 use logstore::id::{ConversationId, SeqId};
 use tokio::time::{Instant, sleep_until};
@@ -164,7 +164,7 @@ impl TailPrinter<'_> {
                 }
             };
             self.warn_of_unreadable(session);
-            if self.print_event_batch(group).await? {
+            if self.print_event_batch(group, session.thread_roots()).await? {
                 return Ok(());
             }
         }
@@ -179,7 +179,7 @@ impl TailPrinter<'_> {
     }
 
     /// Prints a batch of session events. Returns `true` if the command should then exit.
-    async fn print_event_batch(&mut self, group: Vec<Event>) -> Result<bool, Failure> {
+    async fn print_event_batch(&mut self, group: Vec<Event>, roots: &ThreadRoots) -> Result<bool, Failure> {
         let records: Vec<Record> =
             group.iter().filter_map(|event| self.shown.record_to_print(event)).cloned().collect();
         self.side.fetch_for_records(&mut self.names, &records).await?;
@@ -191,8 +191,9 @@ impl TailPrinter<'_> {
             }
             print_event(event);
             if let Some(record) = self.shown.record_to_print(event) {
-                if !self.streams.absorb(self.printer, record, || RecordRow::new(record, &self.names).tail_heading())? {
-                    print(self.printer, record, &self.names)?;
+                let row = RecordRow::new(record, &self.names).in_thread(roots.of(record));
+                if !self.streams.absorb(self.printer, record, || row.tail_heading())? {
+                    print(self.printer, record, &row)?;
                 }
                 self.side.delivered.insert(record.conversation, record.seq_id);
                 self.count += 1;

@@ -374,7 +374,8 @@ impl SessionSender {
         self.send_all_in_threads(messages.into_iter().map(|message| (message, SeqId(0))).collect()).await
     }
 
-    pub(crate) async fn send_all_in_threads(&self, messages: Vec<(Outgoing, SeqId)>) -> Result<Vec<Ticket>, Error> {
+    /// Like [`SessionSender::send_all`], with the root of each message's thread, or 0.
+    pub async fn send_all_in_threads(&self, messages: Vec<(Outgoing, SeqId)>) -> Result<Vec<Ticket>, Error> {
         let mut tickets = Vec::with_capacity(messages.len());
         let mut owned = Vec::with_capacity(messages.len());
         for (message, root) in messages {

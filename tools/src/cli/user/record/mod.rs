@@ -6,12 +6,12 @@ use gateway::client::{BanChange, Connection, GroupEdited, GroupSet, MessageChang
 use gateway::wire::proto;
 use hashbrown::HashMap;
 use logstore::RecordKind;
-use logstore::id::UserId;
+use logstore::id::{SeqId, UserId};
 use prost::Message;
 use sequencer::state::SYSTEM_USER;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
-use skein_client::StreamState;
+use skein_client::{StreamState, ThreadSummary};
 
 use super::expire::{has_disappeared, lifetime};
 use super::message::forward::{self, ForwardedRow};
@@ -77,6 +77,14 @@ pub struct RecordRow {
     /// The message that this one replies to.
     #[serde(skip_serializing_if = "Option::is_none")]
     reply_to: Option<u64>,
+    /// The root of the thread in which this message is a reply.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    thread: Option<u64>,
+    /// The number of replies in this message's thread when it was fetched.
+    #[serde(skip_serializing_if = "is_zero_count")]
+    replies: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    newest_reply: Option<u64>,
     /// Mentioned users.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     mentions: Vec<String>,
@@ -272,6 +280,9 @@ impl RecordRow {
             group_change: record.group.as_ref().map(|change| structured::group_change(change, names)),
             preview: extras.preview.clone(),
             reply_to: extras.reply_to.as_ref().map(|quote| quote.seq_id),
+            thread: None,
+            replies: 0,
+            newest_reply: None,
             mentions: extras.mentions.iter().map(|user| names.of(UserId(*user))).collect(),
             mentions_all: extras.mentions_all,
             media: extras.media.iter().map(u64::to_string).collect(),
@@ -290,8 +301,29 @@ impl RecordRow {
         }
     }
 
-    /// Returns the content as readable text.
+    /// Adds the root of a reply.
+    pub fn in_thread(self, root: Option<SeqId>) -> RecordRow {
+        RecordRow { thread: root.map(|root| root.0), ..self }
+    }
+
+    /// Adds the summary of a root.
+    pub fn with_replies(self, summary: Option<ThreadSummary>) -> RecordRow {
+        let newest_reply = summary.map(|summary| summary.newest.0);
+        RecordRow { replies: summary.map_or(0, |summary| summary.count), newest_reply, ..self }
+    }
+
+    /// Returns the content as readable text, with the message's place in a thread.
     pub fn display_text(&self) -> String {
+        let text = self.content_text();
+        match (self.thread, self.replies) {
+            (Some(root), _) => format!("{text} (in thread {root})"),
+            (None, 0) => text,
+            (None, 1) => format!("{text} (1 reply)"),
+            (None, replies) => format!("{text} ({replies} replies)"),
+        }
+    }
+
+    fn content_text(&self) -> String {
         if self.removed {
             return "(removed)".into();
         }
@@ -385,15 +417,14 @@ impl Row for RecordRow {
     }
 }
 
-/// Prints a record in a stream that mixes conversations.
-pub fn print(printer: &mut Printer, record: &Record, names: &UserNameCache) -> Result<(), Failure> {
+/// Prints a record and its row in a stream that mixes conversations.
+pub fn print(printer: &mut Printer, record: &Record, row: &RecordRow) -> Result<(), Failure> {
     if has_disappeared(record) {
         return Ok(());
     }
-    let row = RecordRow::new(record, names);
     match printer.format() {
         Format::Table => printer.line(&(row.tail_heading() + &escape_controls(&row.display_text()))),
-        _ => printer.row(&row),
+        _ => printer.row(row),
     }
 }
 
@@ -529,7 +560,7 @@ mod tests {
     use bytes::Bytes;
     use gateway::client::Membership;
     use logstore::id::ClientMsgId;
-    use logstore::id::{ConversationId, Ordinal, SeqId, ServerMsgId, TimeMs};
+    use logstore::id::{ConversationId, Ordinal, ServerMsgId, TimeMs};
 
     use super::*;
 

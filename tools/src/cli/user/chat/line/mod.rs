@@ -4,7 +4,7 @@ use std::collections::{HashSet, VecDeque};
 use std::io::IsTerminal;
 use std::time::Duration;
 
-use gateway::client::{Backlog, Event, Outgoing, Progress, Record, Session, SessionOptions, Ticket};
+use gateway::client::{Backlog, Event, Outgoing, Progress, Record, Session, SessionOptions, ThreadRoots, Ticket};
 use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, ConversationId, SeqId};
 use tokio::time::{Instant, sleep_until};
@@ -88,7 +88,7 @@ impl Chat<'_> {
             let may_type = self.input.is_some() && self.unsettled.len() < UNACKED_LINES_MAX;
             let tell_at = self.tell_at;
             tokio::select! {
-                group = session.next_group() => self.print_events(group?).await?,
+                group = session.next_group() => self.print_events(group?, session.thread_roots()).await?,
                 line = next_line(&mut self.input), if may_type => match line? {
                     Some(line) => {
                         let message = Outgoing::text(self.conversation, line, sender.clock());
@@ -114,17 +114,17 @@ impl Chat<'_> {
         }
         // Show the events that arrived together with the last acknowledgements.
         while let Some(group) = futures::FutureExt::now_or_never(session.next_group()) {
-            self.print_events(group?).await?;
+            self.print_events(group?, session.thread_roots()).await?;
         }
         Ok(())
     }
 
-    async fn print_events(&mut self, group: Vec<Event>) -> Result<(), Failure> {
+    async fn print_events(&mut self, group: Vec<Event>, roots: &ThreadRoots) -> Result<(), Failure> {
         self.hide_prompt()?;
         group.iter().for_each(print_event);
         let is_here = |record: &&Record| record.conversation == self.conversation;
         let records: Vec<Record> = group.iter().filter_map(record_of).filter(is_here).cloned().collect();
-        self.print_records(&records).await?;
+        self.print_records(&records, roots).await?;
         for event in &group {
             if let Event::Stream(snapshot) = event {
                 self.streams.print(self.printer, snapshot)?;
@@ -133,7 +133,7 @@ impl Chat<'_> {
         self.printer.flush()
     }
 
-    async fn print_records(&mut self, records: &[Record]) -> Result<(), Failure> {
+    async fn print_records(&mut self, records: &[Record], roots: &ThreadRoots) -> Result<(), Failure> {
         if records.is_empty() {
             return Ok(());
         }
@@ -142,7 +142,7 @@ impl Chat<'_> {
         for record in records {
             let is_typed = self.typed.remove(&record.client_msg_id);
             if !is_typed || self.shows_own {
-                self.print_record(record)?;
+                self.print_record(record, roots.of(record))?;
             }
             self.side.delivered.insert(record.conversation, record.seq_id);
         }
@@ -154,11 +154,11 @@ impl Chat<'_> {
         self.input.as_mut().map_or(Ok(()), Input::hide)
     }
 
-    fn print_record(&mut self, record: &Record) -> Result<(), Failure> {
+    fn print_record(&mut self, record: &Record, root: Option<SeqId>) -> Result<(), Failure> {
         if has_disappeared(record) {
             return Ok(());
         }
-        let row = RecordRow::new(record, &self.names);
+        let row = RecordRow::new(record, &self.names).in_thread(root);
         if self.streams.absorb(self.printer, record, || row.chat_heading())? {
             return Ok(());
         }
