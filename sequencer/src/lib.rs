@@ -107,7 +107,7 @@ pub use command::{
     TokenOf, Woken, encoded_len,
 };
 #[doc(hidden)]
-pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, SplitStep};
+pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, RoomEdit, SplitStep};
 #[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;

@@ -4,7 +4,8 @@
 //!
 //! - A current member sees a message's newest version, even if it was edited while they were not a member. A former
 //!   member sees the version from when they last left.
-//! - Reaction counts are visible only to current members.
+//! - Reaction counts are visible only to current members and watchers.
+//! - A watcher learns nothing of a record that they cannot see from a quote of it.
 //! - A reader who cannot see a message cannot learn its content from an edit or reaction record that refers to it.
 
 use std::collections::BTreeMap;
@@ -14,12 +15,12 @@ use logstore::BodyPlace;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::Record;
 use sequencer::state::{
-    Changed, ChangesRow, EditBody, MemberRow, ReactorsRow, StateView, Upkeep, changed_by, without_content,
+    Changed, ChangesRow, EditBody, MemberRow, ReactorsRow, StateView, Upkeep, Viewer, changed_by, without_content,
 };
 use skein_model::{Changes, ReactionCount};
 
 use crate::read::pages::RecordSource;
-use crate::read::quotes::strip_stale_quotes;
+use crate::read::quotes::{strip_stale_quotes, strip_unseen_quotes};
 use crate::read::streams::{ended_streams, mark_interrupted};
 use crate::read::visibility::VisibleRecords;
 
@@ -32,6 +33,8 @@ pub(crate) struct ChangeSet {
     upkeep: Option<Arc<Upkeep>>,
     /// The streamed messages that are no longer open. One without a visible edit is shown as interrupted.
     ended_streams: Vec<SeqId>,
+    /// What the reader can see, if they are a watcher.
+    watcher: Option<MemberRow>,
 }
 
 /// The edits and reactions of one message that are visible to the reader.
@@ -46,11 +49,18 @@ struct VisibleChanges {
 impl ChangeSet {
     /// Looks up the edits and reactions of these messages. Reads only the state rows of these messages, not a whole
     /// range, since a million other messages may lie between them.
-    pub fn look(state: &StateView<'_>, conversation: ConversationId, reader: UserId, records: &[Record]) -> ChangeSet {
-        let ended_streams = ended_streams(state, reader, records);
+    pub fn look(
+        state: &StateView<'_>,
+        (conversation, reader): (ConversationId, UserId),
+        records: &[Record],
+        now: TimeMs,
+    ) -> ChangeSet {
+        let viewer = state.viewer(conversation, reader, now);
+        let ended_streams = ended_streams(state, viewer.as_deref(), records);
+        let watcher = viewer.as_ref().filter(|viewer| viewer.is_watcher()).map(|viewer| MemberRow::clone(viewer));
         let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
-        let (Some(upkeep), Some(member)) = (upkeep, state.reader(conversation, reader)) else {
-            return ChangeSet { ended_streams, ..ChangeSet::default() };
+        let (Some(upkeep), Some(member)) = (upkeep, &viewer) else {
+            return ChangeSet { ended_streams, watcher, ..ChangeSet::default() };
         };
         let messages = records.iter().filter(|record| record.head.kind.is_countable()).map(|record| record.head.seq);
         let mut messages: Vec<SeqId> = messages.filter(|seq| upkeep.may_have_changed(*seq)).collect();
@@ -65,7 +75,7 @@ impl ChangeSet {
                 VisibleChanges::load_message_changes_for_reader(state, conversation, (reader, member), changed)
             })
             .collect();
-        ChangeSet { messages, upkeep: Some(upkeep), ended_streams }
+        ChangeSet { messages, upkeep: Some(upkeep), ended_streams, watcher }
     }
 
     /// Replaces each message's content with its newest edit, removes quotes of removed messages, and returns each
@@ -97,6 +107,9 @@ impl ChangeSet {
         }
         records.truncate(fitting);
         strip_stale_quotes(source, records, self.upkeep.as_deref()).await?;
+        if let Some(watcher) = &self.watcher {
+            strip_unseen_quotes(records, watcher);
+        }
         Ok(changes)
     }
 
@@ -111,7 +124,7 @@ impl VisibleChanges {
     fn load_message_changes_for_reader(
         state: &StateView<'_>,
         conversation: ConversationId,
-        (reader, member): (UserId, &MemberRow),
+        (reader, member): (UserId, &Viewer<'_>),
         changed: &Changed,
     ) -> VisibleChanges {
         let edits = edits_seen_by(member, changed);
@@ -145,9 +158,8 @@ impl VisibleChanges {
 }
 
 /// The edits of a message that apply for a reader who can see that message, in ascending order.
-pub(crate) fn edits_seen_by(member: &MemberRow, changed: &Changed) -> Vec<SeqId> {
-    let left_at = member.intervals.last().and_then(|interval| interval.end);
-    changed.edits.iter().copied().filter(|edit| left_at.is_none_or(|end| *edit < end)).collect()
+pub(crate) fn edits_seen_by(viewer: &Viewer<'_>, changed: &Changed) -> Vec<SeqId> {
+    changed.edits.iter().copied().filter(|edit| viewer.sees_edit(*edit)).collect()
 }
 
 /// Replaces a message's content with the content of an edit record, and returns the edit's time. If the edit's content

@@ -3,7 +3,7 @@
 //! Invariant: a message is read back as open only while its reader can still get the record that ends it. That is not so
 //! for a former member, or after the message was exported in mid-stream and imported.
 
-use logstore::id::{SeqId, UserId};
+use logstore::id::SeqId;
 use logstore::{RecordHead, RecordKind};
 use prost::Message;
 use sequencer::state::{EditBody, MemberRow, StateView};
@@ -25,11 +25,9 @@ pub(crate) fn is_placeholder(Record { head, body }: &Record) -> bool {
 }
 
 /// Returns the seq_ids of the placeholders among `records` whose streams have ended for `reader`.
-pub(super) fn ended_streams(state: &StateView<'_>, reader: UserId, records: &[Record]) -> Vec<SeqId> {
-    let is_open = |record: &Record| {
-        let is_member = state.reader(record.head.conversation, reader).is_some_and(MemberRow::is_active);
-        is_member && state.open_streams().contains(name_of(record))
-    };
+pub(super) fn ended_streams(state: &StateView<'_>, reader: Option<&MemberRow>, records: &[Record]) -> Vec<SeqId> {
+    let is_open =
+        |record: &Record| reader.is_some_and(MemberRow::is_active) && state.open_streams().contains(name_of(record));
     records.iter().filter(|record| is_placeholder(record) && !is_open(record)).map(|record| record.head.seq).collect()
 }
 

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use logstore::{BodyPlace, Lifetime};
 use sequencer::BucketOwner;
-use sequencer::state::{MemberRow, SYSTEM_USER, StateView, ThreadReply, ThreadRow, Upkeep};
+use sequencer::state::{SYSTEM_USER, StateView, ThreadReply, ThreadRow, Upkeep, Viewer};
 use skein_model::FIXED_LIMITS;
 
 use crate::read::pages::{RecordSource, record_at};
@@ -47,7 +47,7 @@ pub(crate) struct ThreadReader<'v, 'a> {
     state: &'v StateView<'a>,
     conversation: ConversationId,
     user: UserId,
-    member: &'a MemberRow,
+    member: Viewer<'a>,
     upkeep: Option<&'a Upkeep>,
     /// The records that are in the reader's ranges, including those that they have hidden.
     pub visible: VisibleRecords,
@@ -56,11 +56,11 @@ pub(crate) struct ThreadReader<'v, 'a> {
 }
 
 impl<'v, 'a> ThreadReader<'v, 'a> {
-    /// Returns `None` if the user has never been a member.
+    /// Returns `None` if the user can see nothing of the conversation.
     pub fn new(state: &'v StateView<'a>, conversation: ConversationId, user: UserId, now: TimeMs) -> Option<Self> {
-        let (row, member) = state.conversation(conversation).zip(state.reader(conversation, user))?;
-        let visible = VisibleRecords::of(member, row.last_seq).from(row.floor().before);
-        let as_of = VisibleRecords::newest_known_seq(member, row.last_seq);
+        let (row, member) = state.conversation(conversation).zip(state.viewer(conversation, user, now))?;
+        let visible = VisibleRecords::of(&member, row.last_seq).from(row.floor().before);
+        let as_of = VisibleRecords::newest_known_seq(&member, row.last_seq);
         Some(ThreadReader { state, conversation, user, member, upkeep: row.upkeep.as_deref(), visible, as_of, now })
     }
 

@@ -94,6 +94,8 @@ pub use message::forward::Forward;
 pub use message::send::{Done, Gathering};
 #[doc(hidden)]
 pub use message::thread::ThreadPage;
+#[doc(hidden)]
+pub use message::watch::{RoomSender, WatchQuery, WatchedPage};
 pub use message::{HistoryPage, HistoryQuery, Messages, SendOutcome, check_count, check_message};
 #[doc(hidden)]
 pub use moderation::{ContentPlace, Moderation, ReportDetails, ReportPage, ReportQuery};

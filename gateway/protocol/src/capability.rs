@@ -7,3 +7,5 @@ pub const WITHOUT_RECEIPTS: &str = "without_receipts";
 pub const SPARSE_CURSOR: &str = "sparse_cursor";
 /// The server supports threads. A server that does not list this ignores `Extras.thread` and `History.thread`.
 pub const THREADS: &str = "threads";
+/// The server supports rooms. A server that does not list this follows no watch, and ignores `GroupSet.watching`.
+pub const ROOMS: &str = "rooms";

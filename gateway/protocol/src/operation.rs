@@ -109,7 +109,7 @@ operations! {
         /// Sends messages, and responds once they are stored.
         Send = 20, "message.send", Send => SendReply, User, Once,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange
-                IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode
+                IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode Banned
                 NoSuchMedia NotUploaded Declined Unchecked PredecessorFailed RateLimited,
             limits batch_messages[Send.messages] text_bytes[Outgoing.content] extras_bytes
                 preview_bytes[Extras.preview Quote.preview] message_mentions[Extras.mentions]
@@ -132,7 +132,7 @@ operations! {
         /// Edits a message, and returns the position of the edit record.
         EditMessage = 23, "message.edit", EditMessage => EditReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange IdempotencyConflict
-                ClockSkew Expired LimitReached Muted AdminsPost Dissolved Declined Unchecked RateLimited,
+                ClockSkew Expired LimitReached Muted AdminsPost Dissolved Banned Declined Unchecked RateLimited,
             limits edit_seconds text_bytes[EditMessage.content] extras_bytes preview_bytes message_mentions
                 message_media message_extra_bytes message_edits conversation_messages,
             handler message::changes::edit;
@@ -171,7 +171,7 @@ operations! {
         /// write a stream. See `docs/protocol/streams.md`.
         OpenStream = 370, "message.stream_open", OpenStream => OpenedStream, User, Repeats,
             refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany BadRange
-                IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode
+                IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode Banned
                 NoSuchMedia NotUploaded Declined Unchecked RateLimited,
             limits shard_streams writer_streams extras_bytes preview_bytes message_mentions message_media
                 message_extra_bytes media_messages conversation_messages shard_effects thread_replies,
@@ -236,8 +236,8 @@ operations! {
         /// Forwards several messages, combined into a single message.
         ForwardMessages = 46, "message.forward", ForwardMessages => ForwardReply, User, Repeats,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong TooMany BadRange IdempotencyConflict
-                ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode NoSuchMedia NotUploaded
-                Declined Unchecked RateLimited,
+                ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode Banned NoSuchMedia
+                NotUploaded Declined Unchecked RateLimited,
             limits forwarded_messages[ForwardMessages.seq_ids] text_bytes extras_bytes
                 preview_bytes[ForwardMessages.preview] message_media media_messages conversation_messages shard_effects,
             handler message::forward;
@@ -273,7 +273,7 @@ operations! {
             limits page_members,
             handler group::membership::members;
         /// Sets a group's name, avatar, description, join policy, history visibility, posting rights, slow mode,
-        /// member limit and application-defined data.
+        /// member limit, application-defined data, and who may watch it.
         SetGroup = 55, "group.set", SetGroup => GroupReply, User, Repeats,
             service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed BadName TooLong IdempotencyConflict ClockSkew Expired
@@ -434,6 +434,18 @@ operations! {
             service_scope Groups,
             refuses NoSuchConversation,
             handler group::settings::get;
+        /// Returns a room's newest records, and follows the rest without joining the group. Over HTTP it only returns
+        /// records. See `docs/protocol/rooms.md`.
+        WatchGroup = 380, "group.watch", WatchGroup => Watched, User, Reads,
+            refuses Forbidden NoSuchConversation LimitReached Banned,
+            limits connection_rooms gateway_rooms watch_resume_records history_records,
+            handler group::room::watch;
+        /// Ends this connection's watch of a room, if it has one.
+        UnwatchGroup = 381, "group.unwatch", UnwatchGroup => UnwatchReply, User, Reads;
+        /// Reads a room for a guest. Only gateways may call this operation; a client gets `forbidden`.
+        WatchAsGuest = 382, "group.watch_as_guest", WatchGroup => Watched, Anybody, Reads,
+            refuses Forbidden NoSuchConversation,
+            handler group::room::watch_as_guest;
         /// The same as `message.pin`, except that a bot needs the scope `groups` for it.
         PinMessage = 86, "group.pin", PinMessage => GroupReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired LimitReached
@@ -1033,5 +1045,7 @@ operations! {
         Heads = 210, "push.heads", Heads;
         /// A piece of a streamed message. It needs a `hello` with `attach`.
         StreamHint = 211, "push.stream", StreamPiece;
+        /// A room's next records, or the end of a watch. It needs `group.watch`.
+        Watched = 212, "push.watched", Watched;
     }
 }

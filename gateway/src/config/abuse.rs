@@ -78,6 +78,12 @@ pub struct AbuseConfig {
     /// How long message sends may queue before the gateway sheds typing, presence and history requests. 0 disables load
     /// shedding.
     pub overload_delay: Span,
+    /// Whether guests, who have no account, may watch the rooms that are open to anyone.
+    pub guests: bool,
+    /// Open connections of guests from one address. 0 means no limit.
+    pub address_guests: u32,
+    /// Rate limit on the records of one room that its viewers get. Beyond it, the oldest ordinary messages are skipped.
+    pub watch_records: Rate,
 }
 
 impl Default for AbuseConfig {
@@ -105,6 +111,9 @@ impl Default for AbuseConfig {
             address_messages: rate(100_000, 10),
             address_bytes: rate(400 * MIB, 10),
             overload_delay: Span(Duration::from_millis(50)),
+            guests: false,
+            address_guests: 200,
+            watch_records: rate(50, 1),
         }
     }
 }

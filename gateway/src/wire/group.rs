@@ -2,9 +2,10 @@
 
 use fanout::service::GroupInfo;
 use logstore::id::ConversationId;
-use sequencer::GroupSet;
 use sequencer::state::{GroupSettings, JoinLink, Pin};
-use skein_protocol::convert::group::muted_to_wire;
+use sequencer::{GroupEdited, GroupSet};
+use skein_model::RoomSet;
+use skein_protocol::convert::group::{muted_to_wire, room_to_wire};
 
 use super::convert::{id_bytes, role_number};
 use super::proto;
@@ -46,7 +47,7 @@ pub fn info(group: ConversationId, info: GroupInfo) -> proto::GroupInfo {
     };
     proto::GroupInfo {
         conversation: id_bytes(group.0),
-        set: Some(set_to_wire(set)),
+        set: Some(room_to_wire(settings.room.settings(), set_to_wire(set))),
         announcement,
         owner: owner.0,
         member_count,
@@ -71,4 +72,13 @@ pub fn info(group: ConversationId, info: GroupInfo) -> proto::GroupInfo {
 /// Encodes the pins of a group or a 1:1.
 pub(crate) fn pins(pins: &[Pin]) -> Vec<proto::GroupPin> {
     pins.iter().map(|pin| proto::GroupPin { seq_id: pin.seq.0, by: pin.by.0, since_ms: pin.since.0 }).collect()
+}
+
+/// Encodes the change that a group change record holds.
+pub(crate) fn change_of_record(body: &[u8]) -> Option<proto::GroupEdited> {
+    let of_room = || {
+        let set = room_to_wire(RoomSet::decode(body)?, proto::GroupSet::default());
+        Some(proto::GroupEdited { what: Some(proto::group_edited::What::Set(set)) })
+    };
+    GroupEdited::decode(body).map(edited_to_wire).or_else(of_room)
 }

@@ -19,7 +19,6 @@ use logstore::id::{Ordinal, TimeMs, UserId};
 use logstore::{BodyPlace, RecordHead, RecordKind};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
-use sequencer::GroupEdited;
 use sequencer::state::{MembershipBody, RecallBody, SignalBody};
 
 use super::changes;
@@ -87,9 +86,7 @@ impl KindFields {
             RecordKind::RECALL => {
                 KindFields { recalled: RecallBody::decode(body).map(convert::recalled), ..KindFields::default() }
             }
-            RecordKind::GROUP_EDITED => {
-                KindFields { group: GroupEdited::decode(body).map(group::edited_to_wire), ..KindFields::default() }
-            }
+            RecordKind::GROUP_EDITED => KindFields { group: group::change_of_record(body), ..KindFields::default() },
             RecordKind::EDIT => KindFields { edited: changes::edited(body), ..KindFields::default() },
             RecordKind::REACTED => KindFields { reacted: changes::reacted(body), ..KindFields::default() },
             _ => KindFields::default(),

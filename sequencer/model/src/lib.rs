@@ -45,7 +45,7 @@ pub use compat::*;
 pub use contact::{ContactView, FriendStep, Friendship, WantedContacts, WhoMayWrite, WhoSees};
 pub use conversation::Retention;
 pub use error::{Code, RequestError};
-pub use group::{BanChange, GroupEdited, GroupSet, Joining, LinkId};
+pub use group::{BanChange, GroupEdited, GroupSet, Joining, LinkId, RoomSet, Watching};
 pub use import::ImportId;
 pub use level::Level;
 #[doc(hidden)]

@@ -37,7 +37,7 @@ pub use command::{
     TokenOf, Woken, encoded_len,
 };
 #[doc(hidden)]
-pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, SplitStep};
+pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, RoomEdit, SplitStep};
 pub use error::{Error, ProposalError, Result};
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Stored};
 pub use refusal::Refusal;

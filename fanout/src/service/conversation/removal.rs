@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 
 use logstore::BodyPlace;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, Ordinal, SeqId, TimeMs, UserId};
-use sequencer::state::{Role, StateView};
+use sequencer::state::{Role, SYSTEM_USER, StateView};
 use sequencer::{Command, Outcome, Recall, Record, Retention};
 
 use super::retention::{self, RetentionPolicy};
@@ -87,8 +87,9 @@ impl Removals {
         conversation: ConversationId,
         seq: SeqId,
     ) -> Result<Record, RequestError> {
+        let now = self.core.shard_of(conversation).now();
         let member = |state: &StateView<'_>| {
-            let row = state.member(conversation, user)?;
+            let row = state.viewer(conversation, user, now).filter(|_| user != SYSTEM_USER)?;
             Some((row.is_active() && row.role != Role::Member, row.sees(seq), state.time()))
         };
         let looked = self.core.shard_of(conversation).look(member).await?;

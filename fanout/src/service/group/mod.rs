@@ -14,6 +14,7 @@ mod mute;
 mod pending;
 mod pin;
 mod quota;
+mod room;
 mod settings;
 mod succession;
 
@@ -33,6 +34,7 @@ use crate::{Code, RequestError};
 
 pub use announcement::ConfirmedPage;
 pub use ban::BansPage;
+pub(super) use ban::check_not_banned;
 pub(super) use bot_recovery::run_bot_recovery;
 pub(super) use bots::OwnedBot;
 pub(super) use dissolve::finish_dissolution;

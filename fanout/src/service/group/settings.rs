@@ -72,7 +72,8 @@ impl Groups {
         }
     }
 
-    /// Returns a group's details. A non-member can see a group only if they could ask to join it or are invited.
+    /// Returns a group's details. A non-member can see a group only if they can watch it, could ask to join it or are
+    /// invited.
     pub async fn info(&self, reader: UserId, group: ConversationId) -> Result<GroupInfo, RequestError> {
         check_is_group_id(group)?;
         let shard = self.core.shard_of(group);
@@ -173,10 +174,11 @@ pub(in crate::service) fn info(
     let member = state.member(group, reader).filter(|row| row.is_active());
     let role = member.map(|row| row.role);
     let mut settings = row.settings.as_deref().cloned().unwrap_or_default();
+    let is_watcher = || state.viewer(group, reader, now).is_some_and(|viewer| viewer.is_watcher());
     let is_public = settings.joining != Joining::Invited;
     let is_system = reader == SYSTEM_USER;
     let is_outsider = role.is_none() && !is_system;
-    if is_outsider && !is_public && settings.pending(reader).is_none() {
+    if is_outsider && !is_public && settings.pending(reader).is_none() && !is_watcher() {
         return None;
     }
     if is_outsider {

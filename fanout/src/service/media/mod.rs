@@ -279,7 +279,8 @@ impl Media {
     ) -> Result<HashSet<ConversationId>, RequestError> {
         let sent = row.messages.iter().map(|(conversation, _)| *conversation);
         let all: HashSet<ConversationId> = sent.chain(row.sending.iter().map(|(m, _)| m.conversation)).collect();
-        let is_in = |state: &StateView<'_>, one: ConversationId| state.reader(one, user).is_some();
+        let now = self.core.clock.now();
+        let is_in = |state: &StateView<'_>, one: ConversationId| state.viewer(one, user, now).is_some();
         Ok(self.core.filter_with_linearizable_reads(all, |one| *one, is_in).await?.into_iter().collect())
     }
 
@@ -302,7 +303,7 @@ impl Media {
         propose_media_step(&self.core, step).await
     }
 
-    /// Checks that the user is a member of the conversation. Both users of a 1:1 conversation count as members even
+    /// Checks that the user is a member of the conversation, or a watcher who may post. Both users of a 1:1 conversation count as members even
     /// before it has been opened.
     async fn check_member(&self, user: UserId, conversation: ConversationId) -> Result<(), RequestError> {
         match parse_conversation_id(conversation)? {
@@ -310,6 +311,9 @@ impl Media {
             ConversationName::Direct(..) | ConversationName::System(_) => Err(not_member_error()),
             ConversationName::Group(_) => {
                 let is_member = |state: &StateView<'_>| {
+                    if state.check_may_write(conversation, user).is_ok() {
+                        return Ok(());
+                    }
                     let member = state.member(conversation, user).ok_or_else(no_such_conversation)?;
                     member.is_active().then_some(()).ok_or_else(not_member_error)
                 };

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordKind};
 use prost::Message;
-use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
+use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView, Viewer};
 use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Refusal, Send};
 use skein_model::FIXED_LIMITS;
 use unicode_normalization::UnicodeNormalization;
 
 use crate::extras::{media_of, quote_of_root};
 use crate::read::changes::edits_seen_by;
-use crate::read::quotes::strip_stale_quotes;
+use crate::read::quotes::{strip_stale_quotes, strip_unseen_quotes};
 use crate::read::streams::{is_placeholder, name_of};
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
@@ -178,12 +178,14 @@ impl Messages {
         from: SeqId,
     ) -> Result<VersionsPage, RequestError> {
         let message = self.read_original_message(user, conversation, seq).await?;
-        let upkeep = |state: &StateView<'_>| state.conversation(conversation).and_then(|row| row.upkeep.clone());
-        let looked = self
-            .core
-            .shard_of(conversation)
-            .look(|state| (visible_edit_seq_ids(state, conversation, seq, user), upkeep(state)));
-        let (edits, upkeep) = looked.await?;
+        let shard = self.core.shard_of(conversation);
+        let now = shard.now();
+        let looked = shard.look(|state| {
+            let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
+            let watcher = state.viewer(conversation, user, now).filter(Viewer::is_watcher);
+            (visible_edit_seq_ids(state, (conversation, seq), user, now), upkeep, watcher.as_deref().cloned())
+        });
+        let (edits, upkeep, watcher) = looked.await?;
         let (mut versions, mut bytes) = (Vec::new(), 0);
         for place in std::iter::once(seq).chain(edits).filter(|place| *place >= from) {
             if bytes > VERSIONS_PAGE_BYTES {
@@ -194,7 +196,8 @@ impl Messages {
             } else {
                 self.read_edited_version(conversation, place).await?
             };
-            strip_stale_quotes(&self.core.shard_of(conversation), version.as_mut_slice(), upkeep.as_deref()).await?;
+            strip_stale_quotes(&shard, version.as_mut_slice(), upkeep.as_deref()).await?;
+            watcher.iter().for_each(|watcher| strip_unseen_quotes(version.as_mut_slice(), watcher));
             bytes += version.as_ref().map_or(0, |version| version.body.len());
             versions.extend(version);
         }
@@ -228,7 +231,8 @@ impl Messages {
     async fn extra_to_keep(&self, original: &Record, edit: MessageName) -> Result<String, RequestError> {
         let (conversation, seq) = (original.head.conversation, original.head.seq);
         let shard = self.core.shard_of(conversation);
-        let edits = shard.look(|state| visible_edit_seq_ids(state, conversation, seq, edit.sender)).await?;
+        let now = shard.now();
+        let edits = shard.look(|state| visible_edit_seq_ids(state, (conversation, seq), edit.sender, now)).await?;
         let extra_of = |version: &Record| Extras::of(version.head.kind, &version.body).extra;
         let Some(&newest) = edits.last() else { return Ok(extra_of(original)) };
         let first_attempt = if is_uuid_v7(edit.id) { shard.place_of(edit).await? } else { None };
@@ -247,7 +251,7 @@ impl Messages {
         let until = self.edit_deadline(user, &message).await?;
         let is_open = |state: &StateView<'_>| {
             state.open_streams().contains(name_of(&message))
-                && visible_edit_seq_ids(state, conversation, seq, user).is_empty()
+                && visible_edit_seq_ids(state, (conversation, seq), user, state.time()).is_empty()
         };
         if is_placeholder(&message) && self.core.shard_of(conversation).look(is_open).await? {
             return Err(RequestError::new(Code::NotAllowed, "a streamed message cannot be edited until it has ended"));
@@ -255,7 +259,7 @@ impl Messages {
         Ok((message, until))
     }
 
-    /// Reads a message that is visible to a current or former member, in its original form. The system user is no
+    /// Reads a message that is visible to a watcher or to a current or former member, in its original form. The system user is no
     /// member: it may read a message, but not act on it as one.
     pub(in crate::service) async fn read_visible_message(
         &self,
@@ -278,9 +282,10 @@ impl Messages {
     ) -> Result<Record, RequestError> {
         parse_conversation_id(conversation)?;
         let shard = self.core.shard_of(conversation);
+        let now = shard.now();
         let sees = |state: &StateView<'_>| {
-            let (row, member) = (state.conversation(conversation)?, state.reader(conversation, user)?);
-            Some(VisibleRecords::of(member, row.last_seq).from(row.floor().before).holds(seq))
+            let (row, viewer) = (state.conversation(conversation)?, state.viewer(conversation, user, now)?);
+            Some(VisibleRecords::of(&viewer, row.last_seq).from(row.floor().before).holds(seq))
         };
         let no_such = || no_such_message(seq);
         if !shard.read_linearizable(sees).await?.ok_or_else(no_such_conversation)? {
@@ -411,13 +416,18 @@ fn has_unpublished_reactions(state: &StateView<'_>, conversation: ConversationId
 }
 
 /// The seq_ids of a message's edits that are visible to the user.
-fn visible_edit_seq_ids(state: &StateView<'_>, conversation: ConversationId, seq: SeqId, user: UserId) -> Vec<SeqId> {
-    let (Some(changed), Some(member)) =
-        (stored_edits_and_reactions(state, conversation, seq), state.reader(conversation, user))
+fn visible_edit_seq_ids(
+    state: &StateView<'_>,
+    (conversation, seq): (ConversationId, SeqId),
+    user: UserId,
+    now: TimeMs,
+) -> Vec<SeqId> {
+    let (Some(changed), Some(viewer)) =
+        (stored_edits_and_reactions(state, conversation, seq), state.viewer(conversation, user, now))
     else {
         return Vec::new();
     };
-    edits_seen_by(member, changed)
+    edits_seen_by(&viewer, changed)
 }
 
 /// A page of the users who reacted to a message, with ids above `after`.

@@ -7,6 +7,7 @@ pub(super) mod send;
 #[cfg(feature = "plants")]
 mod stale_read;
 pub(super) mod thread;
+pub(super) mod watch;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -149,8 +150,9 @@ async fn read_unedited(
 ) -> Result<(HistoryPage, Option<Arc<Upkeep>>), RequestError> {
     parse_conversation_id(query.conversation)?;
     let shard = core.shard_of(query.conversation);
+    let now = shard.now();
     let seen = shard.read_linearizable(|state| {
-        let row = state.reader(query.conversation, reader).ok_or_else(no_such_conversation)?;
+        let row = &state.viewer(query.conversation, reader, now).ok_or_else(no_such_conversation)?;
         let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
         let seen =
             VisibleRecords::of(row, conversation.last_seq).from(conversation.floor().before).without(row.hidden());
@@ -240,7 +242,8 @@ pub(super) async fn apply_edits_to_history_page(
         return Ok(BTreeMap::new());
     }
     let page: &[Record] = records;
-    let known = shard.look(|state| ChangeSet::look(state, conversation, reader, page)).await?;
+    let now = shard.now();
+    let known = shard.look(|state| ChangeSet::look(state, (conversation, reader), page, now)).await?;
     Ok(known.fold(&shard, conversation, records, PAGE_BYTES).await?)
 }
 

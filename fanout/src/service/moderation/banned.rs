@@ -72,7 +72,10 @@ impl Wanted {
     fn of(state: &StateView<'_>, group: ConversationId, users: &[(UserId, UserId)], seconds: u64) -> Wanted {
         let mut wanted = Wanted::default();
         for &(user, banned) in users {
-            let end = state.member(group, user).and_then(|row| row.intervals.last()?.end);
+            let row = state.conversation(group);
+            // A watcher's messages can lie anywhere before the ban.
+            let was_room = row.filter(|row| row.room().is_some()).map(|row| row.last_seq);
+            let end = was_room.or_else(|| state.member(group, user)?.intervals.last()?.end);
             if let Some((ban, end)) = state.ban(group, banned, state.time()).zip(end) {
                 wanted.since.insert(user, TimeMs(ban.since.0.saturating_sub(seconds * 1000)));
                 wanted.last = wanted.last.max(SeqId(end.0 + LATE_RECORDS_MAX));

@@ -155,6 +155,7 @@ fn earlier_report(state: &StateView<'_>, key: ReportKey) -> Option<Earlier> {
     Some(Earlier { number: latest.number, filed: latest.filed, is_open: report.status == ReportStatus::Open })
 }
 
+/// A watcher counts as a member.
 pub(super) fn is_or_was_member(state: &StateView<'_>, conversation: ConversationId, user: UserId) -> bool {
-    state.member(conversation, user).is_some_and(|row| !row.intervals.is_empty())
+    user != SYSTEM_USER && state.viewer(conversation, user, state.time()).is_some()
 }

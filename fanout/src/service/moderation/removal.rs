@@ -10,7 +10,7 @@ use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::state::{ChangesRow, Key, MembershipBody, ReactedBody, Role, SYSTEM_USER, StateView};
 use sequencer::{GroupEdited, GroupSet, ModerationStep, Record};
-use skein_model::ContentField;
+use skein_model::{ContentField, RoomSet};
 use unicode_normalization::UnicodeNormalization;
 
 use super::content::{group_edit, text_set_by};
@@ -242,7 +242,9 @@ fn row_changed_by(record: &Record) -> Key {
 /// Whether a record that is not a message can show a user's text. A group edit without a body is hidden already.
 fn may_hold_text(record: &Record) -> bool {
     record.head.kind == RecordKind::REACTED
-        || (record.head.kind == RecordKind::GROUP_EDITED && group_edit(record).as_ref().is_none_or(sets_text))
+        || (record.head.kind == RecordKind::GROUP_EDITED
+            && RoomSet::decode(&record.body).is_none()
+            && group_edit(record).as_ref().is_none_or(sets_text))
 }
 
 pub(super) fn sets_text(edit: &GroupEdited) -> bool {

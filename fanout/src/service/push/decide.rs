@@ -250,7 +250,7 @@ async fn with_edits_applied(
     messages: &mut Vec<Record>,
 ) -> Result<(), RequestError> {
     let as_sent: &[Record] = messages;
-    let known = shard.look(|state, _| ChangeSet::look(state, conversation, user, as_sent)).await?;
+    let known = shard.look(|state, _| ChangeSet::look(state, (conversation, user), as_sent, state.time())).await?;
     known.fold(shard, conversation, messages, usize::MAX).await?;
     Ok(())
 }

@@ -110,7 +110,10 @@ fn readable_conversations(
     let is_chat = |(id, _): &(ConversationId, _)| !matches!(id.name(), Some(ConversationName::System(_)));
     Ok(match only {
         Some(id) => Some(vec![
-            state.reader(id, reader).and_then(|member| readable((id, member))).ok_or_else(no_such_conversation)?,
+            state
+                .viewer(id, reader, now)
+                .and_then(|viewer| readable((id, &viewer)))
+                .ok_or_else(no_such_conversation)?,
         ]),
         None if reader == SYSTEM_USER => None,
         None => Some(

@@ -49,7 +49,11 @@ impl StoredStream {
             let first_edit = changed.and_then(|changed| changed.edits.first().copied());
             let may_write = state.check_may_write(conversation, writer);
             let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
-            state.member(conversation, writer).map(|_| (first_edit, state.open_streams().clone(), may_write, upkeep))
+            // A watcher's stream must still be ended after the room has closed.
+            let settings = state.conversation(conversation).and_then(|row| row.settings.as_ref());
+            let was_room = settings.is_some_and(|settings| settings.room.users.is_some());
+            (was_room || state.member(conversation, writer).is_some())
+                .then(|| (first_edit, state.open_streams().clone(), may_write, upkeep))
         });
         let (first_edit, listed, may_write, upkeep) = looked.await?.ok_or_else(no_such_conversation)?;
         let unknown = || RequestError::new(Code::BadRange, format!("you have no streamed message {seq}"));

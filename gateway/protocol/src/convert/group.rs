@@ -1,7 +1,7 @@
 //! Conversions for group changes and settings.
 
 use skein_ids::{SeqId, TimeMs, UserId};
-use skein_model::{BanChange, Code, GroupEdited, GroupSet, Joining, LinkId, RequestError};
+use skein_model::{BanChange, Code, GroupEdited, GroupSet, Joining, LinkId, RequestError, RoomSet, Watching};
 
 use super::{id_bytes, id16, users};
 use crate::proto;
@@ -75,7 +75,24 @@ pub fn set_to_wire(set: GroupSet) -> proto::GroupSet {
         slow_seconds: set.slow_seconds,
         members_pin: set.members_pin,
         extra: set.extra,
+        watching: None,
+        watchers_post: None,
     }
+}
+
+/// Adds the settings for watchers to the encoding of a group's other settings.
+pub fn room_to_wire(room: RoomSet, set: proto::GroupSet) -> proto::GroupSet {
+    let watching = room.watching.map(|watching| watching.number().into());
+    proto::GroupSet { watching, watchers_post: room.watchers_post, ..set }
+}
+
+/// Decodes the settings for watchers. The inverse of [`room_to_wire`].
+pub fn room_from_wire(set: &proto::GroupSet) -> Result<RoomSet, RequestError> {
+    let decode = |number: u32| {
+        let watching = u8::try_from(number).ok().and_then(Watching::from_number);
+        watching.ok_or_else(|| RequestError::new(Code::BadField, format!("watching: unknown value {number}")))
+    };
+    Ok(RoomSet::new(set.watching.map(decode).transpose()?, set.watchers_post))
 }
 
 /// Decodes a change to a group's settings. The inverse of [`set_to_wire`].

@@ -55,6 +55,6 @@ pub(super) fn encode_thread_page(ThreadPage { root, replies, summary }: &ThreadP
     out
 }
 
-fn put_record(out: &mut BytesMut, page: &HistoryPage, Record { head, body }: &Record) {
+pub(super) fn put_record(out: &mut BytesMut, page: &HistoryPage, Record { head, body }: &Record) {
     record::put_from_history(out, head, body, page.changes.get(&head.seq), page.threads.get(&head.seq));
 }

@@ -48,6 +48,8 @@ pub(super) struct AddressState {
 pub(super) struct AddressUsage {
     /// The number of connections from this address that have not yet completed the `hello` handshake.
     pub(super) pending: u64,
+    /// The number of guests' connections.
+    pub(super) guests: u64,
     /// The number of connections of each signed-in user.
     users: HashMap<UserId, u32>,
     pub(super) traffic: TrafficBuckets,

@@ -48,6 +48,8 @@ struct ClientState {
 enum UserLimits {
     Unlimited,
     Limited(UserId, Arc<Mutex<TrafficBuckets>>),
+    /// Only the limits of the connection and of its address apply.
+    Guest,
 }
 
 /// A permit to buffer one large frame on a connection that has not yet completed the `hello` handshake.
@@ -121,6 +123,20 @@ impl Client {
         });
     }
 
+    /// Counts this connection as a guest's. Fails if its address has too many.
+    pub(crate) fn admit_guest(&self, now: Instant) -> Result<(), RequestError> {
+        let (mut usage, most) = (self.address.usage.lock(), u64::from(self.limiter.config.address_guests));
+        if !self.address.is_shared && most > 0 && usage.guests >= most {
+            drop(usage);
+            self.limiter.report_refusal(&self.address, "address_guests", now);
+            return Err(RequestError::later(Code::Busy, "too many guests from this address: sign in", RETRY_AFTER));
+        }
+        usage.guests += u64::from(self.signed_in.set(UserLimits::Guest).is_ok());
+        drop(usage);
+        self.release_pending_connection();
+        Ok(())
+    }
+
     fn release_pending_connection(&self) {
         if std::mem::take(&mut self.state.lock().is_pending) {
             self.address.usage.lock().pending -= 1;
@@ -132,6 +148,7 @@ impl Client {
     pub(crate) fn charge_or_delay(&self, operation: Option<Operation>, body: &[u8], now: Instant) -> Option<Duration> {
         let user = match self.signed_in.get() {
             Some(UserLimits::Limited(_, traffic)) => Some(traffic),
+            Some(UserLimits::Guest) => None,
             None if !self.address.is_shared => None,
             _ => return None,
         };
@@ -190,8 +207,10 @@ impl Client {
 impl Drop for Client {
     fn drop(&mut self) {
         self.release_pending_connection();
-        if let Some(UserLimits::Limited(user, _)) = self.signed_in.get() {
-            self.address.usage.lock().remove_user(*user);
+        match self.signed_in.get() {
+            Some(UserLimits::Limited(user, _)) => self.address.usage.lock().remove_user(*user),
+            Some(UserLimits::Guest) => self.address.usage.lock().guests -= 1,
+            _ => {}
         }
     }
 }
@@ -300,6 +319,19 @@ mod tests {
         assert_eq!(open.len(), 1001);
         let shared: Vec<_> = (0..20_000).filter_map(|_| connect("127.0.0.1".into())).collect();
         assert_eq!(shared.len(), 20_000);
+    }
+
+    #[test]
+    fn guests_are_limited_per_address_until_they_leave() {
+        let (limiter, now) = (limiter(), Instant::now());
+        let guest = |ip: &str| {
+            Client::connect(&limiter, ip.parse().unwrap(), now).ok().filter(|client| client.admit_guest(now).is_ok())
+        };
+        let mut guests: Vec<_> = (0..300).filter_map(|_| guest(PUBLIC_IP)).collect();
+        assert_eq!((guests.len(), guests[0].hello_deadline()), (200, None));
+        guests.pop();
+        assert!(guest(PUBLIC_IP).is_some());
+        assert_eq!((0..300).filter_map(|_| guest("10.0.0.1")).collect::<Vec<_>>().len(), 300);
     }
 
     #[test]

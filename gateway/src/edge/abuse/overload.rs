@@ -72,9 +72,9 @@ impl LoadShedder {
 
     /// Whether this request must be dropped or deferred because of overload. If so, it is counted in the metrics.
     pub(crate) fn should_shed(&self, operation: Operation) -> bool {
-        use Operation::{AskPresence, History, SearchMessages, Typing, WatchPresence};
-        let sheds =
-            matches!(operation, Typing | AskPresence | WatchPresence | History | SearchMessages) && self.is_shedding();
+        use Operation::{AskPresence, History, SearchMessages, Typing, WatchGroup, WatchPresence};
+        let sheds = matches!(operation, Typing | AskPresence | WatchPresence | History | SearchMessages | WatchGroup)
+            && self.is_shedding();
         if sheds {
             metrics::counter!("skein_requests_shed_total", "operation" => operation.name()).increment(1);
         }

@@ -29,7 +29,8 @@ pub(super) const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// service).
 const DRAINED_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The capabilities this server supports. The `hello` reply lists those that both sides support.
-const CAPABILITIES: &[&str] = &[capability::WITHOUT_RECEIPTS, capability::SPARSE_CURSOR, capability::THREADS];
+const CAPABILITIES: &[&str] =
+    &[capability::WITHOUT_RECEIPTS, capability::SPARSE_CURSOR, capability::THREADS, capability::ROOMS];
 
 /// Answers a `hello` request. Returns the claims of the caller's token, or `None` if the request is refused.
 pub(super) async fn answer(
@@ -53,6 +54,31 @@ pub(super) async fn answer(
     }
 }
 
+/// Answers a `hello` without a token, if guests are allowed. Returns `None` for any other.
+pub(super) fn greet_guest(
+    gateway: &Gateway,
+    connection: &Connection,
+    header: Header,
+    body: &Bytes,
+) -> Option<Result<(), RequestError>> {
+    let request: proto::Hello = gateway.limiter().config.guests.then(|| parse(body.clone()).ok())??;
+    (request.token.is_empty() && !request.attach).then(|| {
+        check(&request)?;
+        if gateway.is_drained() {
+            return Err(drained_error());
+        }
+        gateway.check_room_for_guests()?;
+        connection.client().map_or(Ok(()), |client| client.admit_guest(Instant::now()))?;
+        let reply = reply(gateway, connection, &request, (UserId(0), ""), &gateway.core().shard_table());
+        connection.reply(header.operation, header.request_id, |out| out.extend_from_slice(&encode(&reply)));
+        Ok(())
+    })
+}
+
+fn drained_error() -> RequestError {
+    RequestError::later(Code::Draining, "this node is drained: connect to another", DRAINED_RETRY_AFTER)
+}
+
 /// Signs a connection in, replies to its `hello`, and starts catch-up and live delivery if requested. Does none of this
 /// if the sign-in session has ended.
 pub(super) async fn greet(
@@ -72,11 +98,7 @@ pub(super) async fn greet(
         }
     })?;
     if gateway.must_connect_elsewhere(claims.user) {
-        return Err(RequestError::later(
-            Code::Draining,
-            "this node is drained: connect to another",
-            DRAINED_RETRY_AFTER,
-        ));
+        return Err(drained_error());
     }
     if request.attach {
         // With `attach` set, the connection subscribes to live delivery and receives records. It therefore needs
@@ -99,7 +121,7 @@ pub(super) async fn greet(
         client.sign_in(&claims, Instant::now());
     }
     let table = gateway.core().shard_table();
-    let reply = reply(gateway, connection, &request, &claims, &table);
+    let reply = reply(gateway, connection, &request, (user, &claims.name), &table);
     let has = |capability: &str| reply.capabilities.iter().any(|name| name == capability);
     connection.update(|shared| {
         shared.without_receipts = has(capability::WITHOUT_RECEIPTS);
@@ -180,7 +202,7 @@ fn reply(
     gateway: &Gateway,
     connection: &Connection,
     request: &proto::Hello,
-    claims: &Claims,
+    (user, name): (UserId, &str),
     table: &ShardTable,
 ) -> proto::HelloReply {
     let limits = gateway.limits();
@@ -188,8 +210,8 @@ fn reply(
     proto::HelloReply {
         version: u32::from(frame::VERSION),
         capabilities: request.capabilities.iter().filter(|name| known(name)).cloned().collect(),
-        user: claims.user.0,
-        name: claims.name.clone(),
+        user: user.0,
+        name: name.to_owned(),
         connection: connection.id().0,
         server_time_ms: gateway.now().0,
         history: convert::id_bytes(gateway.history().0),

@@ -18,11 +18,11 @@ use crate::backend::{Answer, Caller, RequestId, cursors_reply};
 use crate::edge::abuse::PasswordAttempt;
 use crate::edge::connection::feed::Interest;
 use crate::edge::connection::{Connection, InFlightRequest};
-use crate::edge::session::Gateway;
+use crate::edge::session::{Gateway, PendingWatch};
 use crate::wire::body::{encode, parse};
 use crate::wire::frame::Header;
 use crate::wire::operation::Operation;
-use crate::wire::proto;
+use crate::wire::{convert, proto};
 
 const RESPONSE_BYTES_RESERVED: usize = ANSWER_BYTES_MAX / 8;
 
@@ -50,6 +50,12 @@ pub(super) fn begin(
         Operation::RenewToken => {
             Err(RequestError::new(Code::BadState, "token.renew needs an open connection: an HTTP request has none"))
         }
+        // Likewise, only HTTP requests reach these two arms. They read a room once, and leave no watch to end.
+        Operation::WatchGroup => {
+            let request = proto::WatchGroup { follow: false, ..parse(body)? };
+            forward_to_core(gateway, connection, caller, operation, header, encode(&request).freeze())
+        }
+        Operation::UnwatchGroup => unwatch(gateway, connection, header, body),
         Operation::Ping => {
             let pong = hello::answer_ping(gateway, &body)?;
             connection.reply(header.operation, header.request_id, |out| out.extend_from_slice(&pong));
@@ -65,6 +71,38 @@ pub(super) fn begin(
         Operation::ListSessions => forward_to_core(gateway, connection, caller, operation, header, Bytes::new()),
         _ => forward_to_core(gateway, connection, caller, operation, header, body),
     }
+}
+
+/// Starts a watch of a room. The reply is queued before the first push.
+pub(super) fn watch(
+    gateway: &Arc<Gateway>,
+    connection: &Arc<Connection>,
+    header: Header,
+    body: Bytes,
+) -> Result<(), RequestError> {
+    let (in_flight, began) = (connection.begin(body.len() + RESPONSE_BYTES_RESERVED), Instant::now());
+    let (gateway, watch) = (Arc::clone(gateway), PendingWatch::begin(gateway, connection, header, parse(body)?)?);
+    tokio::spawn(async move {
+        let started = tokio::time::timeout(ANSWER_WITHIN, watch.start(&gateway)).await;
+        gateway.metrics().record_request(Operation::WatchGroup, began.elapsed());
+        if let Err(fault) = started.unwrap_or_else(|_| Err(timeout_error(Operation::WatchGroup))) {
+            watch.cancel(&gateway);
+            complete_request(&gateway, in_flight, header, Err(Operation::WatchGroup.told(fault)));
+        }
+    });
+    Ok(())
+}
+
+pub(super) fn unwatch(
+    gateway: &Gateway,
+    connection: &Connection,
+    header: Header,
+    body: Bytes,
+) -> Result<(), RequestError> {
+    let request: proto::UnwatchGroup = parse(body)?;
+    gateway.rooms.unwatch(connection.id(), convert::conversation_id(&request.conversation)?);
+    connection.reply(header.operation, header.request_id, |_| {});
+    Ok(())
 }
 
 /// Passes a request that this build does not know to the core node, within the bounds of any other request.

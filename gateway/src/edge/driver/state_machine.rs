@@ -32,6 +32,8 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(30);
 enum ConnectionPhase {
     New,
     Ready,
+    /// The client has sent `hello` without a token, and can only watch rooms.
+    Guest,
     /// The session has ended, and the connection is about to close.
     SignedOut,
     Draining,
@@ -122,18 +124,22 @@ impl StateMachine {
 
     /// Checks that the client may request this operation in the connection's current state.
     pub fn admit(&self, operation: Operation) -> Result<(), RequestError> {
-        use Operation::{Hello, Ping};
+        use Operation::{Hello, Ping, UnwatchGroup, WatchGroup};
         let who = operation.about().who;
         match self.phase {
             ConnectionPhase::Closed => Err(RequestError::new(Code::BadState, "the connection is closing")),
             ConnectionPhase::Draining if operation != Ping => Err(draining_error()),
-            ConnectionPhase::Ready | ConnectionPhase::SignedOut if operation == Hello => {
+            ConnectionPhase::Ready | ConnectionPhase::Guest | ConnectionPhase::SignedOut if operation == Hello => {
                 Err(RequestError::new(Code::BadState, "hello was already sent on this connection"))
             }
             ConnectionPhase::New if who != Who::Anybody => Err(RequestError::new(
                 Code::Unauthenticated,
                 format!("{} requires authentication: send hello first", operation.name()),
             )),
+            ConnectionPhase::Guest if who != Who::Anybody && !matches!(operation, WatchGroup | UnwatchGroup) => {
+                let why = format!("{} requires an account: a guest can only watch", operation.name());
+                Err(RequestError::new(Code::Unauthenticated, why))
+            }
             _ if who == Who::Server => Err(RequestError::new(
                 Code::UnknownOperation,
                 "this operation is a push, which only the server can send",
@@ -152,7 +158,7 @@ impl StateMachine {
             ConnectionPhase::Ready => Ok(()),
             ConnectionPhase::Draining => Err(draining_error()),
             ConnectionPhase::SignedOut => Err(self.session_ended_error()),
-            ConnectionPhase::New | ConnectionPhase::Closed => Err(unknown_operation(number)),
+            ConnectionPhase::New | ConnectionPhase::Guest | ConnectionPhase::Closed => Err(unknown_operation(number)),
         }
     }
 
@@ -164,6 +170,11 @@ impl StateMachine {
         }
         self.caller = Caller { connection: self.caller.connection, ..Caller::of(claims) };
         self.expires = Some(claims.expires);
+    }
+
+    /// Handles an accepted `hello` without a token.
+    pub fn greet_guest(&mut self) {
+        self.phase = ConnectionPhase::Guest;
     }
 
     /// Notes that the session has ended, so that no more requests start for the user.
@@ -187,7 +198,7 @@ impl StateMachine {
 
     /// Whether calling `drain` would start draining, that is, the connection is not already draining or closing.
     pub fn can_start_draining(&self) -> bool {
-        matches!(self.phase, ConnectionPhase::New | ConnectionPhase::Ready)
+        matches!(self.phase, ConnectionPhase::New | ConnectionPhase::Ready | ConnectionPhase::Guest)
     }
 
     /// Starts closing. The connection ends as soon as the client has read the remaining output.
@@ -292,8 +303,9 @@ mod tests {
     fn before_hello_only_sign_in_and_ping_are_admitted() {
         let machine = new_state_machine(Instant::now());
         use Operation::{BotLogin, ExternalLogin, Hello, Login, Ping, Refresh, Register};
-        // The handler of `ExchangeServiceKey` refuses every client; only gateways may call it.
-        let open = [Hello, Ping, Register, Login, ExternalLogin, Refresh, BotLogin, Operation::ExchangeServiceKey];
+        // The handlers of these two refuse every client; only gateways may call them.
+        use Operation::{ExchangeServiceKey, WatchAsGuest};
+        let open = [Hello, Ping, Register, Login, ExternalLogin, Refresh, BotLogin, ExchangeServiceKey, WatchAsGuest];
         for &operation in Operation::ALL {
             let expected = (!open.contains(&operation)).then_some(Code::Unauthenticated);
             assert_eq!(error_code(machine.admit(operation)), expected, "{}", operation.name());
@@ -313,6 +325,17 @@ mod tests {
             };
             assert_eq!(error_code(machine.admit(operation)), expected, "{}", operation.name());
         }
+    }
+
+    #[test]
+    fn a_guest_gains_only_watching() {
+        let (stranger, mut guest) = (new_state_machine(Instant::now()), new_state_machine(Instant::now()));
+        guest.greet_guest();
+        let is_gained =
+            |operation: &&Operation| guest.admit(**operation).is_ok() && stranger.admit(**operation).is_err();
+        let gained: Vec<_> = Operation::ALL.iter().filter(is_gained).collect();
+        assert_eq!(gained, [&Operation::WatchGroup, &Operation::UnwatchGroup]);
+        assert!(guest.admit_unknown(60_000).is_err() && guest.admit(Operation::Hello).is_err());
     }
 
     #[test]

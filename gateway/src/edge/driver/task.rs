@@ -523,6 +523,9 @@ impl<S: ClientStream> Driver<S> {
     fn begin(&mut self, operation: Operation, header: Header, body: Bytes) -> Result<(), RequestError> {
         match operation {
             Operation::Hello => {
+                if let Some(greeted) = hello::greet_guest(&self.gateway, &self.connection, header, &body) {
+                    return greeted.map(|()| self.machine.greet_guest());
+                }
                 let (gateway, connection) = (self.gateway.clone(), self.connection.clone());
                 self.greeting = Some(Box::pin(hello::answer(gateway, connection, header, body)));
                 Ok(())
@@ -537,6 +540,8 @@ impl<S: ClientStream> Driver<S> {
                 self.greeting = Some(Box::pin(renewal.answer(header, body)));
                 Ok(())
             }
+            Operation::WatchGroup => request::watch(&self.gateway, &self.connection, header, body),
+            Operation::UnwatchGroup => request::unwatch(&self.gateway, &self.connection, header, body),
             _ => {
                 let (gateway, connection, caller) = (&self.gateway, &self.connection, self.machine.caller());
                 request::begin(gateway, connection, &mut self.sends, caller, operation, header, body)

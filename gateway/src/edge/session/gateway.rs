@@ -20,6 +20,7 @@ use super::catch_up;
 use super::deliver::ShardSchedulers;
 use super::metrics::GatewayMetrics;
 use super::registry::Registry;
+use super::rooms::Rooms;
 use super::wake::WakeQueue;
 use crate::auth::{Claims, Throttle, Verifier};
 use crate::backend::settings::Settings;
@@ -45,6 +46,9 @@ const TOKEN_CHECKS_MAX: usize = 128;
 /// Maximum delay before a client is sent the latest seq_id of a conversation whose messages it does not receive in
 /// full.
 const LATEST_SEQ_UPDATE_DELAY: Duration = Duration::from_secs(1);
+/// Guests are refused once this share of `limits.connections` is in use.
+const GUEST_CONNECTIONS_PERCENT: u64 = 90;
+const GUEST_RETRY_AFTER: Duration = Duration::from_secs(10);
 /// Interval at which a graceful shutdown checks whether requests and connections have finished.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -61,6 +65,7 @@ pub struct Gateway {
     pub(super) scratch: PerShard<Mutex<EntryEncoder>>,
     pub(super) schedulers: ShardSchedulers,
     pub(super) registry: Registry,
+    pub(crate) rooms: Rooms,
     pub(super) metrics: GatewayMetrics,
     attaching: Semaphore,
     /// Limits concurrent catch-ups of connections whose sync cursor is ahead of a shard's log. It has as many permits
@@ -95,6 +100,7 @@ impl Gateway {
             scratch: PerShard::default(),
             schedulers: ShardSchedulers::default(),
             registry: Registry::new(&limits, rand::random()),
+            rooms: Rooms::default(),
             limiter: Limiter::new(&settings.abuse, limits.clone(), workers),
             json_memory: JsonMemory::new(http.body_bytes.bytes()),
             metrics: GatewayMetrics::new(),
@@ -135,8 +141,10 @@ impl Gateway {
     /// The connections that receive deliveries, and have not been asked to leave.
     pub(crate) fn receiving_connections(&self) -> Vec<Arc<Connection>> {
         let mut devices = self.registry.all();
-        devices
-            .retain(|connection| connection.update(|shared| shared.feed.is_some() && !shared.draining) == Some(true));
+        devices.retain(|connection| {
+            let is_viewer = self.rooms.has_watches(connection.id());
+            connection.update(|shared| (is_viewer || shared.feed.is_some()) && !shared.draining) == Some(true)
+        });
         devices
     }
 
@@ -281,6 +289,19 @@ impl Gateway {
         Some(ConnectionGuard { gateway: Arc::clone(self), connection })
     }
 
+    /// Fails if the gateway needs its capacity for users.
+    pub(crate) fn check_room_for_guests(&self) -> Result<(), RequestError> {
+        let is_nearly_full = self.registry.len() as u64 * 100 > self.limits.connections * GUEST_CONNECTIONS_PERCENT;
+        if is_nearly_full || self.limiter.overload.is_shedding() {
+            return Err(RequestError::later(
+                fanout::Code::Busy,
+                "the server is too busy for guests",
+                GUEST_RETRY_AFTER,
+            ));
+        }
+        Ok(())
+    }
+
     /// Records that a connection is signed in. If the user now exceeds their connection limit, closes their oldest
     /// connection.
     pub(crate) fn join(&self, connection: &Connection, who: ConnectionIdentity) {
@@ -372,6 +393,7 @@ impl Gateway {
     /// Removes a closed connection from the registry and cancels its subscriptions.
     fn unregister(&self, connection: &Arc<Connection>) {
         connection.close(None);
+        self.rooms.unwatch_all(connection.id());
         let who = connection.identity();
         self.registry.remove(connection.id(), who.map(|who| who.user));
         self.metrics.connections.set(self.registry.len() as f64);

@@ -7,6 +7,7 @@
 //! | `catch_up` | subscribing an attached connection, and sending it what it missed |
 //! | `core_handle` | the calls that a core makes to its gateway |
 //! | `deliver`, `scheduler`, `wake` | live delivery: queueing records, ordering recipients, waking drivers |
+//! | `rooms` | following rooms for their viewers |
 //! | `metrics`, `admin_refusals` | the gateway's counters and latency histograms |
 
 mod admin_refusals;
@@ -18,9 +19,11 @@ mod gateway;
 mod listing;
 mod metrics;
 mod registry;
+mod rooms;
 mod scheduler;
 mod wake;
 
 pub(crate) use admin_refusals::{count_admin_refusal, is_admin_token, register_admin_refusals};
 pub(crate) use gateway::ConnectionGuard;
 pub use gateway::Gateway;
+pub(crate) use rooms::PendingWatch;

@@ -10,7 +10,7 @@ use super::{GroupEdited, GroupSet, Joining};
 use crate::Level;
 
 /// The first bytes of a group change record's body: the format version (1) and three reserved bytes.
-const BODY_PREFIX: [u8; 4] = [1, 0, 0, 0];
+pub(super) const BODY_PREFIX: [u8; 4] = [1, 0, 0, 0];
 
 impl GroupEdited {
     /// Encodes the edit as a record body, as described in `docs/format.md`.

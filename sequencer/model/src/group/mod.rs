@@ -2,8 +2,11 @@
 
 mod codec;
 mod field;
+mod room;
 
 use skein_ids::{SeqId, TimeMs, UserId};
+
+pub use room::{RoomSet, Watching};
 
 /// A change to a group.
 #[derive(Clone, Debug, PartialEq, Eq)]

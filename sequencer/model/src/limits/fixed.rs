@@ -40,6 +40,9 @@ fixed_limits! {
     thread_replies: 1_000_000, "replies", "limit_reached";
     thread_counted_replies: 10_000, "replies", "the thread's count may leave out older replies";
     thread_notified_replies: 1000, "replies", "those who wrote only older replies are not notified";
+    connection_rooms: 20, "rooms", "limit_reached";
+    gateway_rooms: 10_000, "rooms", "busy";
+    watch_resume_records: 5000, "records", "the watch starts again with the newest records";
     hidden_messages: 1000, "messages", "limit_reached";
     draft_bytes: 4096, "bytes", "too_long";
     recalled_messages: 4096, "messages", "limit_reached";

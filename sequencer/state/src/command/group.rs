@@ -1,7 +1,7 @@
 //! Commands that change a group's membership and settings.
 
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, TimeMs, UserId};
-use skein_model::{GroupEdited, LinkId};
+use skein_model::{GroupEdited, LinkId, RoomSet};
 
 use crate::Level;
 use crate::codec::{AlwaysSome, Field, Fields, ImpliedValue, Malformed, NonDefaultFormat, Sink, layout, layouts};
@@ -147,5 +147,36 @@ impl Field for GroupEdited {
 
     fn min_level(&self) -> Level {
         self.level()
+    }
+}
+
+/// A command that changes who may watch a group. It appends a group change record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct RoomEdit {
+    pub group: ConversationId,
+    /// The requesting user, who must be the owner, an admin or the system user.
+    pub actor: UserId,
+    /// Idempotency key, unique within (group, actor).
+    pub request: ClientMsgId,
+    /// Set by the proposer. See [`Send::checked_upto`](super::Send::checked_upto).
+    pub checked_upto: u64,
+    pub set: RoomSet,
+}
+
+layouts! {
+    RoomEdit;
+    since ELEVENTH {
+        173 => RoomEdit { group, actor, request, checked_upto, set };
+    }
+}
+
+impl Field for RoomSet {
+    fn write_to(&self, out: &mut impl Sink) {
+        self.write_fields(|bytes| out.put(bytes));
+    }
+
+    fn read_from(f: &mut Fields<'_>) -> Result<RoomSet, Malformed> {
+        f.read_with(RoomSet::read_fields)
     }
 }

@@ -53,7 +53,7 @@ pub use cluster::MapStep;
 pub use contact::{Befriended, ContactChange};
 pub use effect::Effect;
 pub use follower::{Follow, Woken};
-pub use group::{BanTerms, GroupBan, GroupChange, GroupEdit};
+pub use group::{BanTerms, GroupBan, GroupChange, GroupEdit, RoomEdit};
 pub use import::{Import, ImportedRecord};
 pub use media::MediaStep;
 pub use member::{CursorMove, Personal, PersonalChange};
@@ -318,6 +318,9 @@ pub enum Command {
     Follow(Follow),
     /// Removes a copy of an erased user's text, such as a quote.
     Redact(Box<Redaction>),
+    /// Changes who may watch a group, and appends a group change record.
+    #[doc(hidden)]
+    RoomEdit(Box<RoomEdit>),
     /// A media command.
     Media(Box<MediaStep>),
     /// A bot command.
@@ -406,6 +409,7 @@ layouts! {
     nested Moderation(Box<ModerationStep>);
     nested People(Box<People>);
     nested PlaceIndex(PlaceIndexStep);
+    nested RoomEdit(Box<RoomEdit>);
     nested Split(SplitStep);
     nested Token(Box<TokenChange>);
 }
@@ -423,7 +427,7 @@ impl Command {
     #[doc(hidden)]
     #[inline]
     pub fn needs_own_entry(&self) -> bool {
-        matches!(self, Command::Level(_) | Command::Split(_))
+        matches!(self, Command::Level(_) | Command::Split(_) | Command::RoomEdit(_))
     }
 
     /// Returns the fields used to detect a retry of this command: its conversation, and `checked_upto`, the newest
@@ -435,6 +439,7 @@ impl Command {
             Command::Recall(recall) => Some((recall.conversation, &mut recall.checked_upto)),
             Command::GroupEdit(edit) => Some((edit.group, &mut edit.checked_upto)),
             Command::GroupBan(ban) => Some((ban.group, &mut ban.checked_upto)),
+            Command::RoomEdit(edit) => Some((edit.group, &mut edit.checked_upto)),
             Command::Edit(edit) => Some((edit.conversation, &mut edit.checked_upto)),
             Command::React(react) => Some((react.conversation, &mut react.checked_upto)),
             Command::CountReactions(count) => Some((count.conversation, &mut count.checked_upto)),

@@ -45,6 +45,8 @@ pub use group::ban::{Ban, BanRow};
 pub use group::extra::GroupExtra;
 pub use group::links::JoinLink;
 pub use group::pins::Pin;
+#[doc(hidden)]
+pub use group::room::{Audience, OpenPeriod, Room, WatcherRow};
 pub use group::{GroupSettings, MEMBERS_MAX, Pending, Silenced};
 pub use key::{RedactionTarget, name_home};
 #[doc(hidden)]

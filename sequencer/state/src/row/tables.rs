@@ -17,7 +17,7 @@ tables! {
         digest 0, cache 80, parts 1024, text true;
     /// A member's row.
     2 => members: Member(conversation: ConversationId, user: UserId) -> MemberRow,
-        digest 1, cache 76, parts 1024, text true;
+        digest 1, cache 75, parts 1024, text true;
     /// An account.
     3 => users: User(id: UserId) -> UserRow,
         digest 2, cache 32, parts 256, text true;
@@ -115,4 +115,8 @@ tables! {
     #[doc(hidden)]
     53 => threads: Thread(conversation: ConversationId, root: SeqId, page: u32) -> ThreadRow,
         digest 53, cache 4, parts 256, text true;
+    /// The row of a user who has posted as a watcher under slow mode.
+    #[doc(hidden)]
+    54 => watchers: Watcher(group: ConversationId, user: UserId) -> WatcherRow,
+        digest 54, cache 1, parts 256, text false;
 }

@@ -3,7 +3,7 @@
 use crate::row::{
     BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow,
     PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow,
-    UserRow, UserShardsRow,
+    UserRow, UserShardsRow, WatcherRow,
 };
 use crate::table::Weigh;
 
@@ -131,6 +131,12 @@ impl Weigh for RequestsRow {
 impl Weigh for ThreadRow {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.page_ends[..]) + size_of_val(&self.replies[..])
+    }
+}
+
+impl Weigh for WatcherRow {
+    fn heap_bytes(&self) -> usize {
+        0
     }
 }
 

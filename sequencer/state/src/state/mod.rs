@@ -9,7 +9,7 @@
 //! | `cluster` | The cluster map, in the meta shard |
 //! | `contact` | Friendships |
 //! | `conversation` | Opening a 1:1; message lifetimes |
-//! | `group` | Membership changes, settings, links, pins and bans |
+//! | `group` | Membership changes, settings, links, pins, bans and rooms |
 //! | `member` | One member's cursors, settings and drafts |
 //! | `message` | Sends, edits, reactions, removals and signals |
 //! | `media` | Uploads, and the messages that refer to them |
@@ -81,6 +81,8 @@ pub use crate::row::{
     Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees, name_home,
 };
 #[doc(hidden)]
+pub use crate::row::{Audience, OpenPeriod, Room, WatcherRow};
+#[doc(hidden)]
 pub use crate::row::{
     Ban, BanRow, LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow,
     ReportSubject, ReportedContent,
@@ -90,7 +92,6 @@ pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow,
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};
-pub(crate) use engine::apply::keys_of_entry;
 use engine::dedup::Dedup;
 #[doc(hidden)]
 pub use engine::dedup::WINDOW_MS as DEDUP_WINDOW_MS;
@@ -121,6 +122,8 @@ pub use engine::view::StateView as Look;
 pub use engine::view::{Brought, MembersAfter, Missing, StateView};
 #[doc(hidden)]
 pub use engine::view::{MemberRangeRequest, StoredMembersPage};
+#[doc(hidden)]
+pub use engine::viewer::Viewer;
 pub use group::succession::HeirSearch;
 pub use message::body::{changed_by, without_content};
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! Group settings, as they appear in a conversation's line of a JSON lines export.
 
 use logstore::id::{SeqId, TimeMs, UserId};
-use sequencer::state::{GroupExtra, GroupSettings, JoinLink, Pending, Pin, Silenced};
+use sequencer::state::{GroupExtra, GroupSettings, JoinLink, OpenPeriod, Pending, Pin, Room, Silenced};
 use sequencer::{Joining, LinkId};
 use serde::{Deserialize, Serialize};
 
@@ -56,7 +56,19 @@ pub struct Settings {
     /// Application-defined data, and the user who wrote it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extra: Option<(String, Number)>,
+    /// The latest period in which users could watch the group.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_to_users: Option<Period>,
+    /// The same for guests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub open_to_guests: Option<Period>,
+    /// Whether watchers may send messages.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub watchers_post: bool,
 }
+
+/// The seq_id of the record that opened a room, and the seq_id and time of the one that closed it.
+type Period = (u64, Option<(u64, u64)>);
 
 /// Who may join a group without being added by a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +92,7 @@ impl Settings {
         };
         let pending = |pending: &Pending| (Number(pending.user.0), Number(pending.by.0), pending.since.0);
         let link = |link: &JoinLink| (HexId(link.id.0), Number(link.by.0), link.until.0, link.uses);
+        let period = |open: OpenPeriod| (open.first.0, open.closed.map(|(last, time)| (last.0, time.0)));
         Settings {
             avatar: row.avatar.clone(),
             description: row.description.clone(),
@@ -99,6 +112,9 @@ impl Settings {
             announced: row.announced.0,
             confirmed: row.confirmed,
             extra: row.extra.author().map(|author| (row.extra.text().to_owned(), Number(author.0))),
+            open_to_users: row.room.users.map(period),
+            open_to_guests: row.room.guests.map(period),
+            watchers_post: row.room.watchers_post,
         }
     }
 
@@ -123,7 +139,13 @@ impl Settings {
             until: TimeMs(until),
             uses,
         };
+        let period = |(first, closed): Period| OpenPeriod {
+            first: SeqId(first),
+            closed: closed.map(|(last, time)| (SeqId(last), TimeMs(time))),
+        };
+        let (users, guests) = (self.open_to_users.map(period), self.open_to_guests.map(period));
         GroupSettings {
+            room: Room { users, guests, watchers_post: self.watchers_post },
             avatar: self.avatar,
             description: self.description,
             announcement: self.announcement,

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use logstore::id::{SeqId, TimeMs, UserId};
-use sequencer::GroupEdited;
+use sequencer::{GroupEdited, GroupSet, Level, Refusal};
+use skein_model::RoomSet;
+use skein_protocol::convert::group::room_from_wire;
 
 use super::membership::{encode_group_reply, parse_member_change};
 use crate::backend::Caller;
@@ -14,11 +16,27 @@ use crate::wire::{convert, group, proto};
 
 pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::SetGroup = parse(body)?;
-    let mut set = group::set(require_field(request.set, "set")?)?;
+    let wire = require_field(request.set, "set")?;
+    let (room, mut set) = (room_from_wire(&wire)?, group::set(wire)?);
     if let (Some(files), Some(avatar)) = (&core.files, &mut set.avatar) {
         *avatar = files.prepare_avatar(caller.user, std::mem::take(avatar)).await?;
     }
-    apply_group_edit(core, caller, (&request.conversation, &request.request_id), GroupEdited::Set(set)).await
+    if room == RoomSet::default() {
+        return apply_group_edit(core, caller, (&request.conversation, &request.request_id), GroupEdited::Set(set))
+            .await;
+    }
+    let (id, request_id) =
+        (convert::conversation_id(&request.conversation)?, convert::request_id(&request.request_id)?);
+    let (groups, mut seq) = (&core.services().groups, SeqId(0));
+    if set != GroupSet::default() {
+        // Check the level first, so that a refused request changes nothing.
+        if core.sequencer().level() < Level::ELEVENTH {
+            return Err(Refusal::NeedsUpgrade.into());
+        }
+        seq = groups.edit(caller.user, id, GroupEdited::Set(set), request_id).await?;
+    }
+    let seq = seq.max(groups.set_room(caller.user, id, room, request_id).await?);
+    Ok(encode_group_reply(id, seq, Vec::new()))
 }
 
 pub(crate) async fn announce(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

@@ -16,6 +16,7 @@ use super::group::{
     read_group_extra, read_optional_settings, read_settings,
 };
 use super::member::read_draft;
+use super::room::{put_room, read_room};
 use super::seq_page::{put_paged_seqs, read_paged_seqs};
 use crate::Level;
 use crate::codec::{Fields, Malformed, Sink, layout, newtypes};
@@ -37,8 +38,9 @@ const PART_PAGED_RECALLS: u8 = 18;
 const PART_BEYOND_LIMIT: u8 = 19;
 /// The tag of the part that format level 10 adds.
 const PART_LAST_IMPORTED_KEY: u8 = 20;
-/// The tag of the part that format level 11 adds.
+/// The tags of the parts that format level 11 adds.
 const PART_THREAD_ROOTS: u8 = 21;
+const PART_ROOM: u8 = 22;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -151,6 +153,10 @@ impl StateRow for ConversationRow {
             out.u8(PART_THREAD_ROOTS);
             [first, last].into_iter().for_each(|seq| out.u64(seq.0));
         }
+        if let Some(room) = self.stored_room() {
+            out.u8(PART_ROOM);
+            put_room(out, room);
+        }
         out.u8(0);
     }
 
@@ -201,6 +207,9 @@ impl StateRow for ConversationRow {
                 },
                 PART_THREAD_ROOTS if self.has_version_2_fields() => {
                     self.optional_state_mut().thread_roots = Some((SeqId(f.u64()?), SeqId(f.u64()?)));
+                }
+                PART_ROOM if self.settings.is_some() => {
+                    Arc::make_mut(self.settings.get_or_insert_default()).room = read_room(f)?;
                 }
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }

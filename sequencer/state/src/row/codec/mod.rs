@@ -16,6 +16,7 @@ mod place_index;
 mod push;
 mod redaction;
 mod report;
+mod room;
 mod seq_page;
 mod shard;
 mod thread;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use logstore::id::{BodyHash, ClientMsgId, LogIndex, Ordinal, SeqId, TimeMs, UserId};
 
 use crate::Level;
-use crate::row::{GroupSettings, PagedSeqs, Upkeep};
+use crate::row::{GroupSettings, PagedSeqs, Room, Upkeep};
 
 /// A conversation's state in its shard.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -37,7 +37,7 @@ pub struct ConversationRow {
 impl ConversationRow {
     /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
-        if self.thread_roots().is_some() {
+        if self.thread_roots().is_some() || self.stored_room().is_some() {
             return Level::ELEVENTH;
         }
         if self.last_imported_key() != 0 {
@@ -54,6 +54,11 @@ impl ConversationRow {
             Some(upkeep) if upkeep.has_level_3_fields() => Level::THIRD,
             _ => Level::FIRST,
         }
+    }
+
+    /// The group's settings for watchers, unless it has never had any.
+    pub(crate) fn stored_room(&self) -> Option<&Room> {
+        Some(&self.settings.as_ref()?.room).filter(|room| **room != Room::default())
     }
 
     /// See [`Upkeep::thread_roots`].

@@ -7,6 +7,7 @@ pub(super) mod ban;
 pub(super) mod extra;
 pub(super) mod links;
 pub(super) mod pins;
+pub(super) mod room;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use skein_model::{FIXED_LIMITS, Joining};
 
 use crate::Refusal;
 use crate::row::OwnRow;
-use crate::row::{ConversationRow, GroupExtra, JoinLink, Pin, Role};
+use crate::row::{ConversationRow, GroupExtra, JoinLink, Pin, Role, Room};
 
 /// A group's settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -58,6 +59,9 @@ pub struct GroupSettings {
     pub silenced: Vec<Silenced>,
     /// Pending invitations and join requests.
     pub pending: Vec<Pending>,
+    /// Who may watch the group. Stored from format level 11.
+    #[doc(hidden)]
+    pub room: Room,
 }
 
 /// A muted member.
@@ -130,7 +134,7 @@ impl GroupSettings {
         let fits = self.silenced.len() <= MEMBERS_MAX && self.pending.len() <= Self::PENDING_MAX;
         let fits = fits && self.extra.text().len() <= Self::EXTRA_BYTES_MAX;
         let confirmed = self.announced > SeqId(0) || self.confirmed == 0;
-        silenced && pending && pins && links && confirmed && fits && !self.is_empty()
+        silenced && pending && pins && links && confirmed && fits && self.room.is_sound() && !self.is_empty()
     }
 
     /// Heap memory owned by this value, in bytes.

@@ -16,7 +16,7 @@ use logstore::id::{
 };
 use logstore::{BodyPlace, RecordKind};
 
-use super::keys::{keys_of_send, keys_of_thread};
+use super::keys::{keys_of_send, keys_of_thread, keys_of_watcher};
 use super::prefetch_sends::SendPrefetcher;
 use crate::command::batch::{self, CommandView};
 use crate::row::{ConversationRow, Floor, Key, MergedSpan, OwnRow};
@@ -115,7 +115,7 @@ impl ShardState {
         batch::check(payload).into_iter().flatten().all(|(_, command)| {
             let mut near = self.id_lookup(&command).is_none();
             if !self.is_whole() {
-                keys_of_command(&command, &mut |key| near = near && self.is_near(&key));
+                self.keys_of_command(&command, &mut |key| near = near && self.is_near(&key));
             }
             near
         })
@@ -156,6 +156,7 @@ impl ShardState {
             }
             Command::GroupChange(change) => self.change_group_members(&change, offset, out),
             Command::GroupEdit(edit) => self.edit_group(&edit, offset, out),
+            Command::RoomEdit(edit) => self.edit_room(&edit, offset, out),
             Command::GroupBan(ban) => self.change_bans(&ban, offset, out),
             Command::MoveCursors(moves) => Ok(self.move_cursors(&moves, out)),
             Command::Effects { from, incarnation, first, effects } => {
@@ -277,25 +278,34 @@ impl ShardState {
     }
 }
 
-/// Calls `touch` with every state key that an entry uses, possibly repeatedly, except [`Key::Shard`]. An entry that
-/// does not decode uses none.
-pub(crate) fn keys_of_entry(payload: &Bytes, touch: &mut impl FnMut(Key)) {
-    batch::check(payload).into_iter().flatten().for_each(|(_, command)| keys_of_command(&command, touch));
-}
+impl ShardState {
+    /// Calls `touch` with every state key that an entry uses, possibly repeatedly, except [`Key::Shard`]. An entry that
+    /// does not decode uses none.
+    pub(in crate::state) fn keys_of_entry(&self, payload: &Bytes, touch: &mut impl FnMut(Key)) {
+        batch::check(payload).into_iter().flatten().for_each(|(_, command)| self.keys_of_command(&command, touch));
+    }
 
-fn keys_of_command(command: &CommandView<'_>, touch: &mut impl FnMut(Key)) {
-    match command {
-        CommandView::Send(send) => {
-            keys_of_send(send.conversation(), send.sender(), touch);
-            if send.kind().has_extras() {
-                keys_of_thread(send.conversation(), send.thread(), touch);
+    /// The rows of a watcher are listed only once the group's row is in memory and shows that watchers may post. That
+    /// suffices, because the keys are listed again just before the entry is applied, and a change to a room has an
+    /// entry of its own.
+    fn keys_of_command(&self, command: &CommandView<'_>, touch: &mut impl FnMut(Key)) {
+        match command {
+            CommandView::Send(send) => {
+                let (conversation, sender) = (send.conversation(), send.sender());
+                keys_of_send(conversation, sender, touch);
+                if send.kind().has_extras() {
+                    keys_of_thread(conversation, send.thread(), touch);
+                }
+                if self.may_have_watchers_posting(conversation) {
+                    keys_of_watcher(conversation, sender, touch);
+                }
             }
+            CommandView::Other(command) => keys(command, &mut |key| {
+                if key != Key::Shard {
+                    touch(key);
+                }
+            }),
         }
-        CommandView::Other(command) => keys(command, &mut |key| {
-            if key != Key::Shard {
-                touch(key);
-            }
-        }),
     }
 }
 

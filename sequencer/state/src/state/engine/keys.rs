@@ -22,6 +22,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::Send(send) => {
             keys_of_send(send.conversation, send.sender, touch);
             keys_of_thread(send.conversation, ThreadedExtras::root_of(send.kind, &send.body), touch);
+            keys_of_watcher(send.conversation, send.sender, touch);
         }
         Command::ClaimName { name, looks, .. } => touch(Key::Name(claimed(name, looks).to_owned())),
         Command::OpenSession { user, .. } | Command::RotateSession { user, .. } => keys_of_user(*user, &[], touch),
@@ -59,6 +60,11 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             keys_of_bans(ban.group, &ban.users, touch);
             touch(Key::Requests(ban.group, ban.actor));
         }
+        Command::RoomEdit(edit) => {
+            touch(Key::Conversation(edit.group));
+            touch(Key::Member(edit.group, edit.actor));
+            touch(Key::Requests(edit.group, edit.actor));
+        }
         Command::MoveCursors(moves) => {
             for step in moves {
                 touch(Key::Conversation(step.conversation));
@@ -73,8 +79,14 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::Trim { conversation, .. } | Command::Retain { conversation, .. } => {
             touch(Key::Conversation(*conversation));
         }
-        Command::Recall(recall) => keys_of_recall(recall.conversation, recall.actor, recall.seq, touch),
-        Command::Edit(edit) => keys_of_edit_or_reaction(edit.conversation, edit.actor, edit.seq, touch),
+        Command::Recall(recall) => {
+            keys_of_recall(recall.conversation, recall.actor, recall.seq, touch);
+            keys_of_watcher(recall.conversation, recall.actor, touch);
+        }
+        Command::Edit(edit) => {
+            keys_of_edit_or_reaction(edit.conversation, edit.actor, edit.seq, touch);
+            keys_of_watcher(edit.conversation, edit.actor, touch);
+        }
         Command::React(react) => {
             keys_of_edit_or_reaction(react.conversation, react.actor, react.seq, touch);
             touch(Key::Reactors(react.conversation, react.seq, ReactorsRow::part_of(react.actor)));
@@ -162,6 +174,14 @@ pub(in crate::state) fn keys_of_send(conversation: ConversationId, sender: UserI
 pub(in crate::state) fn keys_of_thread(conversation: ConversationId, root: Option<SeqId>, touch: &mut impl FnMut(Key)) {
     if let Some(root) = root {
         touch(Key::thread(conversation, root));
+    }
+}
+
+/// Calls `touch` with the keys that a write uses besides, if its author may be a watcher of a room.
+pub(in crate::state) fn keys_of_watcher(conversation: ConversationId, user: UserId, touch: &mut impl FnMut(Key)) {
+    if let Some(ConversationName::Group(_)) = conversation.name() {
+        touch(Key::Ban(conversation, user));
+        touch(Key::Watcher(conversation, user));
     }
 }
 

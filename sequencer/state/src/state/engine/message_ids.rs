@@ -63,6 +63,7 @@ fn id_of(command: &Command) -> Option<MessageKey> {
         Command::GroupChange(change) => (change.group, change.actor, change.request),
         Command::GroupEdit(edit) => (edit.group, edit.actor, edit.request),
         Command::GroupBan(ban) => (ban.group, ban.actor, ban.request),
+        Command::RoomEdit(edit) => (edit.group, edit.actor, edit.request),
         Command::Recall(recall) => (recall.conversation, recall.actor, recall.request),
         Command::Edit(edit) => (edit.conversation, edit.actor, edit.request),
         Command::React(react) => (react.conversation, react.actor, react.request),

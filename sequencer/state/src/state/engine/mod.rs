@@ -10,6 +10,7 @@
 //! | `effect_wait` | When the effects that a shard has queued are in force |
 //! | `memory`, `source` | Which rows are in memory, and the interface to those that are only in files |
 //! | `view`, `view_rows`, `member_index` | Reads of a state whose rows may be in files; the index of memberships |
+//! | `viewer` | What one user can see of a conversation, as a member or as a watcher |
 //! | `excerpt` | The rows that a replica sends to a reader on another node |
 //! | `prefetch` | Loading the rows of an entry before it is applied |
 //! | `prefetch_sends`, `prefetch_user` | CPU cache prefetching for applying sends and for subscribing a user |
@@ -40,3 +41,4 @@ pub(super) mod tables;
 mod tests;
 pub(super) mod view;
 mod view_rows;
+pub(super) mod viewer;

@@ -29,7 +29,7 @@ use logstore::id::LogIndex;
 
 use super::row::Row;
 use super::source::StateSource;
-use crate::state::{Key, ShardState, keys_of_entry};
+use crate::state::{Key, ShardState};
 
 /// The memory overhead of keeping a prefetched row pinned in memory, excluding the row itself. Its key takes one entry
 /// in each of two hash tables.
@@ -109,7 +109,7 @@ impl Prefetch {
             return;
         }
         let mut missing = Vec::new();
-        keys_of_entry(payload, &mut |key| {
+        state.keys_of_entry(payload, &mut |key| {
             if self.pins.contains_key(&key) || !state.is_near(&key) {
                 missing.push(key);
             }

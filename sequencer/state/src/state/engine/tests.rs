@@ -66,7 +66,7 @@ fn the_digest_keeps_its_value_wherever_the_rows_are() {
 fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
     let rows = delta(&full_state())
         .into_iter()
-        .filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..) | Key::Thread(..))));
+        .filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..) | Key::Thread(..) | Key::Watcher(..))));
     assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
 }
 
@@ -148,6 +148,7 @@ fn add_message_rows(state: &mut ShardState) {
     state.tables.requests.insert((GROUP, ANN), RequestsRow { requests: vec![(9, BodyHash(10))] });
     let reply = ThreadReply { seq: SeqId(400), sender: ANN, index: LogIndex(7), time: NOW, sent_at: TimeMs(11) };
     state.tables.threads.insert((GROUP, seq, 0), ThreadRow { page_ends: vec![SeqId(300)], replies: vec![reply] });
+    state.tables.watchers.insert((GROUP, ANN), WatcherRow { wrote_at: NOW });
     state.unsealed_recalls.extend([(GROUP, SeqId(34)), (GROUP, seq)]);
     state.tables.media.insert(FILE, MediaRow { owner: ANN, until: NOW, pages: 4, ..MediaRow::default() });
     state.tables.media_pages.insert((FILE, 3), MediaPage { messages: vec![(GROUP, seq)] });

@@ -216,7 +216,13 @@ impl<'a> StateView<'a> {
     /// Checks that a message from this sender would be accepted now.
     pub fn check_may_write(&self, conversation: ConversationId, sender: UserId) -> Result<(), Refusal> {
         let row = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
-        authorise_write(conversation, sender, row, || self.member(conversation, sender), self.state.time())
+        let now = self.state.time();
+        match authorise_write(conversation, sender, row, || self.member(conversation, sender), now) {
+            Err(Refusal::NotMember) => {
+                row.authorise_watcher(sender, || self.ban(conversation, sender, now).is_some(), now)
+            }
+            checked => checked,
+        }
     }
 
     /// A user's account row, if this shard stores the user's account.

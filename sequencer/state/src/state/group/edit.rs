@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use logstore::RecordKind;
 use logstore::id::{BodyHash, TimeMs, UserId};
+use skein_model::Watching;
 
 use super::signals::signals_for_edit;
 use crate::row::{
@@ -88,6 +89,9 @@ impl ShardState {
         let asked = Send::hash_of(RecordKind::GROUP_EDITED, &body);
         let stored = self.append_generated_record(key, RecordKind::GROUP_EDITED, asked, body, offset, out);
         after.settings.reset_confirmations_on_announcement(&edit.what, stored.seq);
+        if after.settings.is_dissolved {
+            after.settings.close_room((stored.seq, self.own.time));
+        }
         self.store_edited_group(edit, after, out);
         self.send_group_notifications(told, edit.group, &name, out);
         Ok(Outcome::Sent(stored))
@@ -160,7 +164,10 @@ impl ShardState {
                 settings.muted_until = if now < *until { *until } else { TimeMs(0) };
             }
             GroupEdited::Muted { user, until } => {
-                if now < *until && self.role_of(edit, *user)? != Role::Member {
+                // Whoever is not a member of a room may be a watcher.
+                let may_watch = settings.room.watching() != Watching::Nobody && is_valid_user_id(*user);
+                let role = self.role_of(edit, *user).or_else(|why| if may_watch { Ok(Role::Member) } else { Err(why) });
+                if now < *until && role? != Role::Member {
                     return Err(Refusal::NotAllowed);
                 }
                 settings.mute_member(*user, *until, &self.own)?;

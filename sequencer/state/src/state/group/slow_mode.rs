@@ -23,13 +23,19 @@ pub(in crate::state) fn check_slow_mode<'a>(
 ) -> Result<bool, Refusal> {
     let Some(settings) = row.settings.as_ref().filter(|settings| settings.slow_seconds > 0) else { return Ok(false) };
     let Some(member) = member().filter(|member| member.role == Role::Member) else { return Ok(false) };
-    let next_at = match member.in_group.as_ref().map_or(TimeMs(0), |kept| kept.wrote_at) {
+    let wrote_at = member.in_group.as_ref().map_or(TimeMs(0), |kept| kept.wrote_at);
+    check_interval(wrote_at, settings.slow_seconds, own).map(|()| true)
+}
+
+/// Refuses a message that comes less than `seconds` after its sender's last one.
+pub(super) fn check_interval(wrote_at: TimeMs, seconds: u32, own: &OwnRow) -> Result<(), Refusal> {
+    let next_at = match wrote_at {
         TimeMs(0) => 0,
         wrote_at if own.is_undone(wrote_at) => 0,
-        TimeMs(wrote_at) => wrote_at.saturating_add(u64::from(settings.slow_seconds) * 1000),
+        TimeMs(wrote_at) => wrote_at.saturating_add(u64::from(seconds) * 1000),
     };
     match next_at.saturating_sub(own.time.0) {
-        0 => Ok(true),
+        0 => Ok(()),
         wait => Err(Refusal::TooSoon { wait_ms: u32::try_from(wait).unwrap_or(u32::MAX) }),
     }
 }

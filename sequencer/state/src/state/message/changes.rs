@@ -37,7 +37,10 @@ impl ShardState {
         if let Some(known) = self.retry_outcome(&key, asked)? {
             return Ok(known);
         }
-        self.check_edit_or_reaction_allowed(&key, edit.checked_upto, edit.seq)?;
+        match self.check_edit_or_reaction_allowed(&key, edit.checked_upto, edit.seq) {
+            Err(Refusal::NotMember) => self.check_watcher_may_edit(&key, edit.seq)?,
+            checked => checked?,
+        }
         // The editor's messages are being erased, and this code cannot tell whether this message is one of them. Ask
         // for a retry, which will find either that the message is gone or that the erasure has finished.
         if self.own.erasures.has_removed(edit.actor, LogIndex(0)) {
@@ -197,8 +200,16 @@ impl ShardState {
         authorise_write(key.conversation, key.sender, row, member, self.own.time)?;
         let is_there = seq <= row.last_seq && !self.is_removed(key.conversation, row, seq);
         let sees = |member: &MemberRow| member.sees(seq);
-        let is_seen = member().is_some_and(sees);
+        let is_seen = member().is_some_and(sees) || row.is_open_at(seq);
         if is_there && is_seen { Ok(()) } else { Err(Refusal::NoSuchRecord) }
+    }
+
+    /// Checks that a user who is not a member may edit a message. The caller has checked that it is theirs.
+    fn check_watcher_may_edit(&self, key: &MessageKey, seq: SeqId) -> Result<(), Refusal> {
+        self.authorise_watcher(key.conversation, key.sender)?;
+        let row = self.conversation(key.conversation).ok_or(Refusal::NoSuchConversation)?;
+        let is_there = seq <= row.last_seq && !self.is_removed(key.conversation, row, seq);
+        if is_there && row.is_open_at(seq) { Ok(()) } else { Err(Refusal::NoSuchRecord) }
     }
 
     /// A message's edit and reaction state.

@@ -53,6 +53,12 @@ pub fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
             request: edit.request,
             hash: edit.hash(),
         }),
+        Command::RoomEdit(edit) => Some(RecordHeaderFields {
+            kind: RecordKind::GROUP_EDITED,
+            sender: edit.actor,
+            request: edit.request,
+            hash: edit.hash(),
+        }),
         Command::Edit(edit) => Some(RecordHeaderFields {
             kind: RecordKind::EDIT,
             sender: edit.actor,

@@ -129,7 +129,7 @@ impl ShardState {
         self.add_to_page(conversation, SeqPage::RECALLS, set, seq);
     }
 
-    /// Checks that the actor may recall the message. A sender may recall their own message while still a member, and a
+    /// Checks that the actor may recall the message. A sender may recall their own message while a member or a watcher, and a
     /// group's owner and admins may recall any message. An operator acts on behalf of the sender, and from format
     /// level 8 may also recall a signal. Returns the actor's role, or `None` for an operator.
     fn authorise_recall(&self, recall: &Recall) -> Result<Option<Role>, Refusal> {
@@ -144,6 +144,9 @@ impl ShardState {
         match actor.map(|row| row.role) {
             _ if !may_have_sent => Err(Refusal::NotAllowed),
             _ if recall.by_operator => is_own.then_some(None).ok_or(Refusal::NotAllowed),
+            None if is_own && self.watcher_sees(recall.conversation, recall.actor, recall.seq) => {
+                Ok(Some(Role::Member))
+            }
             None => Err(Refusal::NotMember),
             Some(Role::Member) if !is_own => Err(Refusal::NotAllowed),
             role => Ok(role),

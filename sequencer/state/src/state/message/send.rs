@@ -110,23 +110,12 @@ impl ShardState {
         let looked = || member().inspect(|member| has_draft = member.has_draft());
         if is_system {
             authorise_system_message(row)?;
-        } else {
-            authorise_write(conversation, sender, row, looked, self.own.time)?;
+        } else if let Err(refusal) = authorise_write(conversation, sender, row, looked, self.own.time) {
+            return self.accept_unless_refused_to_watcher(refusal, send, keys, offset, out);
         }
         let is_paced = check_slow_mode(row, member, &self.own)?;
         row.clear_draft(sender);
-        let accept = ValidatedRecord {
-            conversation,
-            kind: send.kind(),
-            sender,
-            client_msg_id: key.id,
-            body_hash: send.body_hash(),
-            body: send.body(),
-            origin: send.origin(),
-            command_offset: offset,
-            made_body: None,
-        };
-        let stored = append(&mut self.own, row, accept, out);
+        let stored = append(&mut self.own, row, validated_record(send, offset), out);
         self.dedup.insert(keys.id, &key, &stored, send.body_hash());
         if is_paced {
             self.record_slow_mode_send(conversation, sender);
@@ -140,6 +129,44 @@ impl ShardState {
                 .clear_draft();
         }
         Ok(Outcome::Sent(stored))
+    }
+
+    /// Appends a message that was refused as a member's, if its sender may post as a watcher.
+    #[cold]
+    #[inline(never)]
+    fn accept_unless_refused_to_watcher(
+        &mut self,
+        refusal: Refusal,
+        send: &SendView<'_>,
+        keys: &SendKeys,
+        offset: u32,
+        out: &mut Applied,
+    ) -> Result<Outcome, Refusal> {
+        let key = message_key(send);
+        if refusal != Refusal::NotMember {
+            return Err(refusal);
+        }
+        self.admit_watcher_message(key.conversation, key.sender)?;
+        let row = self.tables.conversations.get_mut(&key.conversation).ok_or(Refusal::NoSuchConversation)?;
+        let stored = append(&mut self.own, row, validated_record(send, offset), out);
+        self.dedup.insert(keys.id, &key, &stored, send.body_hash());
+        self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + send.body_len() as u64;
+        Ok(Outcome::Sent(stored))
+    }
+}
+
+#[inline(always)]
+fn validated_record(send: &SendView<'_>, offset: u32) -> ValidatedRecord {
+    ValidatedRecord {
+        conversation: send.conversation(),
+        kind: send.kind(),
+        sender: send.sender(),
+        client_msg_id: send.client_msg_id(),
+        body_hash: send.body_hash(),
+        body: send.body(),
+        origin: send.origin(),
+        command_offset: offset,
+        made_body: None,
     }
 }
 

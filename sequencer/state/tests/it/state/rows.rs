@@ -22,6 +22,7 @@ use skein_state::state::{
     PushToken, PushTokensRow, Reaction, Reactor, ReactorsRow, Recalled, RedactionTarget, RelationRow, Role, SessionRow,
     ShardRow, Silenced, Trimmed, Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees,
 };
+use skein_state::state::{OpenPeriod, Room};
 use skein_state::{AccountSeed, Effect, ImportId, Joining, LinkId, Marks, MediaAbout, MessageName, Retention, Token};
 
 use crate::codec::bots::bots;
@@ -75,6 +76,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         any_report_key().prop_map(Key::Reports),
         (any_conversation_id(), any_user_id()).prop_map(|(conversation, user)| Key::Requests(conversation, user)),
         (any_conversation_id(), any_id(), any::<u32>()).prop_map(|(id, root, page)| Key::Thread(id, SeqId(root), page)),
+        (any_conversation_id(), any_user_id()).prop_map(|(group, user)| Key::Watcher(group, user)),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]
@@ -173,7 +175,10 @@ fn any_group_settings() -> impl Strategy<Value = GroupSettings> {
             let silenced = silenced.into_iter().map(|(user, [until, _])| (UserId(user), TimeMs(until)));
             let pending = pending.into_iter().map(|(user, [by, since])| (UserId(user), UserId(by), TimeMs(since)));
             let pins = pins.into_iter().map(|(seq, [by, since])| (SeqId(seq), UserId(by), TimeMs(since)));
+            let closed = is_dissolved.then_some((SeqId(u64::from(members_max) + 2), TimeMs(muted_until)));
+            let users = shows_history.then_some(OpenPeriod { first: SeqId(u64::from(members_max) + 1), closed });
             GroupSettings {
+                room: Room { users, guests: users.filter(|_| admins_post), watchers_post: members_pin },
                 extra: GroupExtra::new(avatar.chars().skip(3).collect(), UserId(muted_until)),
                 avatar,
                 description,

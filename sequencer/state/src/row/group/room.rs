@@ -1,0 +1,147 @@
+//! Rooms: groups that users can watch without joining them.
+//!
+//! Invariants:
+//!
+//! - A group remembers only its latest open period for users, and that for guests. Opening it again therefore never
+//!   shows an earlier record.
+//! - While a room is open to guests, it is open to users.
+//! - Rooms are stored only from format level 11 on.
+
+use std::hash::{Hash, Hasher};
+
+use logstore::id::{SeqId, TimeMs, UserId};
+use skein_model::{RoomSet, Watching};
+
+use crate::row::ConversationRow;
+
+/// A group's settings for watchers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Room {
+    pub users: Option<OpenPeriod>,
+    pub guests: Option<OpenPeriod>,
+    pub watchers_post: bool,
+}
+
+/// The records that were written while a room was open.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(hidden)]
+pub struct OpenPeriod {
+    /// The record that opened the room.
+    pub first: SeqId,
+    /// The record that closed it, and the log time of that record.
+    pub closed: Option<(SeqId, TimeMs)>,
+}
+
+/// The two kinds of watcher. Every watcher of one kind sees the same records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[doc(hidden)]
+pub enum Audience {
+    Users,
+    Guests,
+}
+
+/// What a group knows about a user who has posted as a watcher under slow mode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[doc(hidden)]
+pub struct WatcherRow {
+    /// The log time of their last message.
+    pub wrote_at: TimeMs,
+}
+
+impl Room {
+    pub fn watching(&self) -> Watching {
+        match (self.open_since(Audience::Users), self.open_since(Audience::Guests)) {
+            (None, _) => Watching::Nobody,
+            (Some(_), None) => Watching::Users,
+            (Some(_), Some(_)) => Watching::Anyone,
+        }
+    }
+
+    /// The settings, as the update that would restore them.
+    pub fn settings(&self) -> RoomSet {
+        RoomSet::new(Some(self.watching()), Some(self.watchers_post))
+    }
+
+    pub fn period(&self, audience: Audience) -> Option<OpenPeriod> {
+        match audience {
+            Audience::Users => self.users,
+            Audience::Guests => self.guests,
+        }
+    }
+
+    /// The record that opened the room, if it is open.
+    pub fn open_since(&self, audience: Audience) -> Option<SeqId> {
+        self.period(audience).filter(|period| period.closed.is_none()).map(|period| period.first)
+    }
+
+    /// Whether users who are not members may send messages.
+    pub fn lets_watchers_post(&self) -> bool {
+        self.watchers_post && self.open_since(Audience::Users).is_some()
+    }
+
+    /// Returns the room after an update whose record has the given seq_id and time.
+    pub(crate) fn updated(mut self, set: RoomSet, record: (SeqId, TimeMs)) -> Room {
+        let watching = set.watching.unwrap_or(self.watching());
+        self.watchers_post = set.watchers_post.unwrap_or(self.watchers_post);
+        open_or_close(&mut self.users, watching != Watching::Nobody, record);
+        open_or_close(&mut self.guests, watching == Watching::Anyone, record);
+        self
+    }
+
+    /// Whether the room satisfies the invariants.
+    pub(crate) fn is_sound(&self) -> bool {
+        let is_ordered =
+            |period: &OpenPeriod| period.first > SeqId(0) && period.closed.is_none_or(|(last, _)| period.first < last);
+        let covers_guests = match self.open_since(Audience::Guests) {
+            Some(first) => self.open_since(Audience::Users).is_some_and(|since| since <= first),
+            None => true,
+        };
+        self.users.iter().chain(&self.guests).all(is_ordered) && covers_guests
+    }
+}
+
+fn open_or_close(period: &mut Option<OpenPeriod>, is_open: bool, (seq, time): (SeqId, TimeMs)) {
+    match period.as_mut().filter(|period| period.closed.is_none()) {
+        Some(open) if !is_open => open.closed = Some((seq, time)),
+        None if is_open => *period = Some(OpenPeriod { first: seq, closed: None }),
+        _ => {}
+    }
+}
+
+/// A group that has never been a room hashes as it did before rooms, so its digest is the same in every release.
+impl Hash for Room {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        if *self != Room::default() {
+            (self.users, self.guests, self.watchers_post).hash(hasher);
+        }
+    }
+}
+
+impl Audience {
+    /// The id with which the services read for this audience. No account can have it.
+    pub fn reader(self) -> UserId {
+        match self {
+            Audience::Users => UserId(u64::MAX - 1),
+            Audience::Guests => UserId(u64::MAX),
+        }
+    }
+
+    pub(crate) fn of_reader(reader: UserId) -> Option<Audience> {
+        [Audience::Users, Audience::Guests].into_iter().find(|audience| audience.reader() == reader)
+    }
+}
+
+impl ConversationRow {
+    /// The group's settings for watchers. A group that all members have left has no moderator, and so no room.
+    #[doc(hidden)]
+    pub fn room(&self) -> Option<&Room> {
+        let has_members = || self.group.as_ref().is_some_and(|group| group.member_count > 0);
+        Some(&self.settings.as_ref()?.room).filter(|room| room.users.is_some() && has_members())
+    }
+
+    /// See [`Room::lets_watchers_post`].
+    pub(crate) fn lets_watchers_post(&self) -> bool {
+        self.room().is_some_and(Room::lets_watchers_post)
+    }
+}
