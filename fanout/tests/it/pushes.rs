@@ -287,9 +287,12 @@ async fn those_who_wrote_in_a_thread_are_notified_of_its_replies_as_of_a_mention
     world.reply_in(ben, group, root).await;
     let recalled = world.reply_in(cam, group, root).await;
     world.services.removals.recall(cam, group, recalled, id_now()).await.unwrap();
-    let last = world.say(eve, group, "outside the thread").await;
+    // The log is read for notifications only once a device is registered.
+    world.register_phone(eve).await;
+    let last = world.send_mention(ann, group, eve).await;
+    assert_eq!(woken.next_notification().await.user, eve);
     world.wait_for_notifications(group, last).await;
-    for user in [ann, ben, cam, dan, eve] {
+    for user in [ann, ben, cam, dan] {
         world.register_phone(user).await;
     }
 
