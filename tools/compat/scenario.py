@@ -60,6 +60,7 @@ class Round:
         self.plain_import()
         self.streams()
         self.threads()
+        self.rooms()
         self.requests_without_records()
         # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
         if self.number == 2:
@@ -463,6 +464,17 @@ class Round:
             self.skein.admin("shard", "seal", "--all")
         self.call("writer", "message.stream_finish", conversation=direct, seq_id=seq_id, text="a streamed answer")
         self.check_history("ann", direct)
+
+    def rooms(self) -> None:
+        """Level 11. The room was closed to guests, and a watcher has posted under slow mode."""
+        group = self.group("Watched", "ben")
+        for watching in [3, 2]:
+            self.send("ben", group, f"before watching was {watching}")
+            settings: Json = {"watching": watching, "watchers_post": True, "slow_seconds": 1 if watching == 2 else 0}
+            self.call("ann", "group.set", conversation=group, set=settings)
+        self.send("cat", group, "from a watcher")
+        self.check("dan", "group.watch", {"conversation": group})
+        self.check("dan", "group.get", {"conversation": group})
 
     def threads(self) -> None:
         """Level 11. The thread has two pages, and its newest reply is recalled."""

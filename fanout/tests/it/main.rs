@@ -32,6 +32,7 @@ mod pushes;
 mod rates;
 mod receipts;
 mod removals;
+mod rooms;
 mod sim;
 mod sources;
 mod succession;

@@ -167,6 +167,10 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
         self.local.send(sender, origin, messages, done);
     }
 
+    fn send_as_bot(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
+        self.local.services().messages.send_as_bot(sender, origin, messages, done);
+    }
+
     fn audit_send(&self, caller: Caller, messages: &[Outgoing]) {
         auditor::audit_send(&self.local, caller, messages);
     }

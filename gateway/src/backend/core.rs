@@ -119,6 +119,9 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// not block.
     fn send(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done);
 
+    /// Like [`Core::send`], for a connection with a bot's token.
+    fn send_as_bot(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done);
+
     /// Records in the audit log that a service key is about to send these messages as a user. Does nothing if the core
     /// node is remote, because such a node finds the key in the send's token.
     fn audit_send(&self, caller: Caller, messages: &[Outgoing]);

@@ -37,6 +37,7 @@ mod protocol_page;
 mod raw;
 mod refusals;
 mod remote_snapshot;
+mod rooms;
 mod rounds;
 mod sign_out;
 mod slow_link;

@@ -58,6 +58,7 @@ mod removed_text;
 mod repair;
 mod replay_survives_kill;
 mod reshard;
+mod rooms;
 mod search;
 mod split;
 mod standalone_gateways;

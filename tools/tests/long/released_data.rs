@@ -167,7 +167,17 @@ fn a_node_of_level_11_keeps_imported_changes_mutes_and_held_copies() {
 /// is not sealed.
 #[test]
 fn a_node_of_level_11_keeps_its_threads() {
-    let (fixture, mut env) = (unpack("v11-threads", "node"), unstarted_node());
+    assert_two_rounds_open("v11-threads");
+}
+
+/// Likewise for `rooms`, without an erasure.
+#[test]
+fn a_node_of_level_11_keeps_its_rooms() {
+    assert_two_rounds_open("v11-rooms");
+}
+
+fn assert_two_rounds_open(name: &str) {
+    let (fixture, mut env) = (unpack(name, "node"), unstarted_node());
     env.data_at(&fixture.path().join("data"));
     env.admin(&["log", "verify", "--deep"]);
     env.start();

@@ -10,7 +10,6 @@ use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use sequencer::state::{Ban, MembersAfter, MembershipBody, Role, SYSTEM_USER, StateView};
 use sequencer::{BanTerms, Command, GroupBan, Level, Outcome};
 
-use super::bots::end_of_ban_in_room;
 use super::{Groups, PAGE_MEMBERS_DEFAULT, PAGE_MEMBERS_MAX, check_is_group_id, member_count_of};
 use crate::exact_number::clamp_time;
 use crate::service::account::unexpected_outcome_error;
@@ -68,17 +67,7 @@ impl Groups {
         request: ClientMsgId,
     ) -> Result<(SeqId, Vec<UserId>), RequestError> {
         self.check_ban_request(group, &users, request)?;
-        let shard = self.core.shard_of(group);
-        let now = shard.now();
-        let ends = |state: &StateView<'_>| {
-            Vec::from_iter(users.iter().filter_map(|user| Some((*user, end_of_ban_in_room(state, group, *user, now)?))))
-        };
-        let ends = shard.read_linearizable(ends).await?;
-        let lifted = self.propose_ban(GroupBan { group, actor, request, checked_upto: 0, users, terms: None }).await?;
-        for (user, end) in ends {
-            self.treat_bots_like_owners(group, &self.bots_of(&[user]).await?, end).await?;
-        }
-        Ok(lifted)
+        self.propose_ban(GroupBan { group, actor, request, checked_upto: 0, users, terms: None }).await
     }
 
     /// Empties the reasons of these users' bans, for a moderator. The system user imposes each again, with its end.

@@ -4,11 +4,10 @@
 //! or the bot's entry, looks at the other after its own change is stored, and acts before it is answered.
 
 use logstore::id::{ConversationId, TimeMs, UserId};
-use sequencer::state::{Audience, MemberRow, Role, SYSTEM_USER, StateView};
+use sequencer::state::{MemberRow, Role, SYSTEM_USER, StateView};
 use sequencer::{GroupChange, GroupEdit, GroupEdited};
 
 use super::Groups;
-use crate::exact_number::clamp_time;
 use crate::scheduling::concurrent::try_concurrently;
 use crate::{Code, RequestError};
 
@@ -127,19 +126,15 @@ impl Groups {
         let (shard, request) = (self.core.shard_of(group), self.core.new_request_id());
         let now = shard.now();
         let look = |state: &StateView<'_>| {
-            let [own, until] = [bot, owner].map(|user| mute_of(state, group, user));
-            let until = until.max(end_of_ban_in_room(state, group, owner, now).unwrap_or_default());
-            (role_of(state, group, bot), state.ban(group, owner, now).is_some(), is_room(state, group), own, until)
+            let mutes = [bot, owner].map(|user| mute_of(state, group, user));
+            (role_of(state, group, bot), state.ban(group, owner, now).is_some(), mutes)
         };
-        let (mut role, is_banned, is_room, own, until) = shard.read_linearizable(look).await?;
+        let (role, is_banned, [own, until]) = shard.read_linearizable(look).await?;
         if is_banned && matches!(role, Some(Role::Member | Role::Admin)) {
-            let removal = GroupChange::new(group, SYSTEM_USER, self.core.new_request_id(), Vec::new(), vec![bot]);
-            self.change(removal).await?;
-            role = None;
+            return self.change(GroupChange::new(group, SYSTEM_USER, request, Vec::new(), vec![bot])).await.map(drop);
         }
-        let can_be_muted = role.map_or(is_room, |role| role == Role::Member);
-        let is_longer = own.max(now) < until && can_be_muted;
-        let is_shorter = until < own && own == former_mute && (can_be_muted || until <= now);
+        let is_longer = own.max(now) < until && role == Some(Role::Member);
+        let is_shorter = until < own && own == former_mute && (role == Some(Role::Member) || until <= now);
         if is_longer || is_shorter {
             let what = GroupEdited::Muted { user: bot, until };
             let edit = GroupEdit { group, actor: SYSTEM_USER, request, checked_upto: 0, what, admins: Vec::new() };
@@ -151,22 +146,6 @@ impl Groups {
 
 fn role_of(state: &StateView<'_>, group: ConversationId, user: UserId) -> Option<Role> {
     state.member(group, user).filter(|row| MemberRow::is_active(row)).map(|row| row.role)
-}
-
-fn is_room(state: &StateView<'_>, group: ConversationId) -> bool {
-    let room = state.conversation(group).and_then(|row| row.room());
-    room.is_some_and(|room| room.open_since(Audience::Users).is_some())
-}
-
-/// When a user's ban from a room ends. Their bots are muted until then, because they could post without being members.
-pub(super) fn end_of_ban_in_room(
-    state: &StateView<'_>,
-    group: ConversationId,
-    user: UserId,
-    now: TimeMs,
-) -> Option<TimeMs> {
-    let until = is_room(state, group).then(|| state.ban(group, user, now))??.until;
-    Some(if until == TimeMs(0) { clamp_time(TimeMs(u64::MAX)) } else { until })
 }
 
 /// The end of the user's own mute, whatever that of the whole group.

@@ -83,6 +83,7 @@ impl Messages {
             return Err(fault);
         }
         check_edit_adds_no_media(&message, &as_sent)?;
+        self.sender.check_not_watching_bot(user, conversation).await?;
         self.sender.check_rate(conversation).await?;
         let checked = self.sender.check_edit(user, seq, &as_sent).await;
         let Outgoing { kind, body: content, .. } = as_sent;

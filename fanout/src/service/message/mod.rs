@@ -103,7 +103,14 @@ impl Messages {
                 .all(|m| check_message(&self.core.limits, sender, m).is_none_or(|why| why.code == Code::TooLong)),
             "the caller must validate messages before calling `send`"
         );
-        self.sender.send(sender, origin, messages, done);
+        self.sender.send((sender, origin), messages, false, done);
+    }
+
+    /// Like `send`, for a sender who is known to be a bot.
+    #[doc(hidden)]
+    pub fn send_as_bot(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: send::Done) {
+        let is_checked = self.sender.may_be_from_watcher(sender, &messages);
+        self.sender.send((sender, origin), messages, is_checked, done);
     }
 
     /// Returns a page of history, limited to the records that the reader may see.

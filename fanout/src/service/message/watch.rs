@@ -15,12 +15,12 @@ use sequencer::state::{Audience, MembershipBody, Role, SYSTEM_USER, StateView};
 use skein_model::{FIXED_LIMITS, GroupSet, RoomSet};
 
 use super::{HistoryPage, HistoryQuery, Messages, PAGE_BYTES, history, page_record_limit};
-use crate::RequestError;
 use crate::service::group::check_not_banned;
 use crate::service::{no_such_conversation, parse_conversation_id};
+use crate::{Code, RequestError};
 
-/// How long a gateway can still read the last records of a room that has closed.
-const CLOSED_ROOM_READABLE_MS: u64 = 60_000;
+/// How long a gateway can still read the last records of a watch, after the room has closed or the user was banned.
+const LAST_RECORDS_READABLE_MS: u64 = 60_000;
 /// Maximum number of records that one request reads.
 const READ_RECORDS_MAX: u64 = FIXED_LIMITS.watch_resume_records as u64;
 /// Maximum number of records in one page that must not be skipped.
@@ -89,19 +89,22 @@ impl Messages {
         parse_conversation_id(query.conversation)?;
         let shard = self.core.shard_of(query.conversation);
         let now = shard.now();
-        let mut watched = shard.read_linearizable(|state| empty_page(state, &query, now)).await??;
+        let (mut watched, banned_at) = shard.read_linearizable(|state| empty_page(state, &query, now)).await??;
         let (after, head) = (query.after, watched.page.head);
         let can_go_on = (watched.opened..=head).contains(&after);
         if query.is_following && !can_go_on {
             return Err(no_such_conversation());
         }
         if can_go_on && (query.is_following || head.0 - after.0 <= READ_RECORDS_MAX) {
-            self.read_onwards(&query, &mut watched).await?;
+            self.read_onwards(&query, banned_at, &mut watched).await?;
+        }
+        if banned_at.is_some() && watched.upto == after {
+            return Err(RequestError::new(Code::Banned, "you are banned from this group"));
         }
         if !query.is_following && (!can_go_on || watched.upto < head) {
             self.read_newest(&query, &mut watched).await?;
         }
-        watched.senders = self.senders_of(query.conversation, &watched.page.records).await?;
+        watched.senders = self.senders_of(&query, &watched.page.records).await?;
         Ok(watched)
     }
 
@@ -115,9 +118,15 @@ impl Messages {
         Ok(())
     }
 
-    async fn read_onwards(&self, query: &WatchQuery, watched: &mut WatchedPage) -> Result<(), RequestError> {
+    /// Reads no record that was written after `banned_at`.
+    async fn read_onwards(
+        &self,
+        query: &WatchQuery,
+        banned_at: Option<TimeMs>,
+        watched: &mut WatchedPage,
+    ) -> Result<(), RequestError> {
         let (conversation, limit) = (query.conversation, page_record_limit(&self.core.limits, query.limit));
-        let last = watched.page.head.min(SeqId(query.after.0 + READ_RECORDS_MAX));
+        let mut last = watched.page.head.min(SeqId(query.after.0 + READ_RECORDS_MAX));
         let mut selection = Selection::default();
         while watched.upto < last && !selection.is_full() {
             let (from, limit_of_read) = (watched.upto.next(), (last.0 - watched.upto.0) as usize);
@@ -126,6 +135,9 @@ impl Messages {
             let admins = self.admins_among(conversation, &page.records).await?;
             let mut next_from = page.next_from.unwrap_or(last.next());
             for record in page.records {
+                if banned_at.is_some_and(|ban| record.head.time > ban) {
+                    last = last.min(SeqId(record.head.seq.0 - 1));
+                }
                 if record.head.seq > last || selection.is_full() {
                     next_from = record.head.seq;
                     break;
@@ -166,7 +178,7 @@ impl Messages {
         Ok(self.core.shard_of(group).look(admins).await?)
     }
 
-    async fn senders_of(&self, group: ConversationId, records: &[Record]) -> Result<Vec<RoomSender>, RequestError> {
+    async fn senders_of(&self, query: &WatchQuery, records: &[Record]) -> Result<Vec<RoomSender>, RequestError> {
         if records.is_empty() {
             return Ok(Vec::new());
         }
@@ -177,10 +189,13 @@ impl Messages {
             Some(RoomSender { user, name, nickname, is_admin: false, is_bot })
         };
         // One unreachable shard must not stop every room, so the records then go without names.
-        let users = senders_in(records);
+        let (group, users) = (query.conversation, senders_in(records));
         let senders = self.core.map_users_on_home_shards(&users, by_profile).await.unwrap_or_default();
         let in_group = |state: &StateView<'_>, sender: &RoomSender| {
-            let own = state.member(group, sender.user).filter(|row| row.is_active()).map(|row| row.nickname());
+            let room = state.conversation(group).and_then(|row| row.room());
+            let is_open = room.is_some_and(|room| room.open_since(query.audience()).is_some());
+            let own =
+                state.member(group, sender.user).filter(|row| is_open && row.is_active()).map(|row| row.nickname());
             let nickname = own.filter(|own| !own.is_empty()).unwrap_or(&sender.nickname).to_owned();
             RoomSender { nickname, is_admin: is_admin(state, group, sender.user), ..sender.clone() }
         };
@@ -214,17 +229,24 @@ impl Selection {
     }
 }
 
-/// Checks that the room is open to the watcher, and returns a page without records.
-fn empty_page(state: &StateView<'_>, query: &WatchQuery, now: TimeMs) -> Result<WatchedPage, RequestError> {
+/// Checks that the room is open to the watcher, and returns a page without records. Also returns the time of a ban up
+/// to which a gateway may still read.
+fn empty_page(
+    state: &StateView<'_>,
+    query: &WatchQuery,
+    now: TimeMs,
+) -> Result<(WatchedPage, Option<TimeMs>), RequestError> {
     let row = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
     let (room, settings) = row.room().zip(row.settings.as_ref()).ok_or_else(no_such_conversation)?;
     let period = room.period(query.audience()).ok_or_else(no_such_conversation)?;
     let head = match period.closed {
         None => row.last_seq,
-        Some((last, at)) if query.is_following && query.after < last && now.0 < at.0 + CLOSED_ROOM_READABLE_MS => last,
+        Some((last, at)) if query.is_following && query.after < last && now.0 < at.0 + LAST_RECORDS_READABLE_MS => last,
         Some(_) => return Err(no_such_conversation()),
     };
-    if let Some(user) = query.watcher {
+    let banned_at = query.watcher.and_then(|user| Some(state.ban(query.conversation, user, now)?.since));
+    let banned_at = banned_at.filter(|at| query.is_following && now.0 < at.0 + LAST_RECORDS_READABLE_MS);
+    if let (Some(user), None) = (query.watcher, banned_at) {
         check_not_banned(state, user, query.conversation, &[user], now)?;
     }
     let is_shown = !query.is_following;
@@ -236,7 +258,7 @@ fn empty_page(state: &StateView<'_>, query: &WatchQuery, now: TimeMs) -> Result<
         ..GroupSet::default()
     };
     let (records, changes, threads) = Default::default();
-    Ok(WatchedPage {
+    let page = WatchedPage {
         page: HistoryPage { records, head, next_from: None, changes, threads },
         upto: query.after,
         skipped: 0,
@@ -245,7 +267,8 @@ fn empty_page(state: &StateView<'_>, query: &WatchQuery, now: TimeMs) -> Result<
         is_restart: false,
         opened: period.first,
         settings: (set, room.settings()),
-    })
+    };
+    Ok((page, banned_at))
 }
 
 fn is_essential(Record { head, body }: &Record, admins: &[UserId]) -> bool {

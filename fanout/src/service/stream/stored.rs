@@ -50,8 +50,7 @@ impl StoredStream {
             let may_write = state.check_may_write(conversation, writer);
             let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
             // A watcher's stream must still be ended after the room has closed.
-            let settings = state.conversation(conversation).and_then(|row| row.settings.as_ref());
-            let was_room = settings.is_some_and(|settings| settings.room.users.is_some());
+            let was_room = state.conversation(conversation).is_some_and(|row| row.room().is_some());
             (was_room || state.member(conversation, writer).is_some())
                 .then(|| (first_edit, state.open_streams().clone(), may_write, upkeep))
         });

@@ -138,12 +138,12 @@ impl RequestHandler {
         let (sender, origin) = (UserId(send.sender), ConnectionId(send.origin));
         let mut messages =
             send.messages.into_iter().map(convert::decode_outgoing_message).collect::<Result<Vec<_>, _>>()?;
-        match self.authenticate(sender, &send.proof, Operation::Send) {
-            Ok(role @ Role::ActAs(_)) => {
-                auditor::audit_send(&self.served.core, Caller { user: sender, role, ..Caller::NOBODY }, &messages);
-            }
-            Ok(_) => {}
+        let role = match self.authenticate(sender, &send.proof, Operation::Send) {
+            Ok(role) => role,
             Err(fault) => return Ok(ready(refusal_response(&fault)).boxed()),
+        };
+        if let Role::ActAs(_) = role {
+            auditor::audit_send(&self.served.core, Caller { user: sender, role, ..Caller::NOBODY }, &messages);
         }
         let refusals = self.remove_invalid_messages(sender, &mut messages);
         self.followed.senders.lock().insert(origin);
@@ -158,6 +158,8 @@ impl RequestHandler {
         };
         if messages.is_empty() {
             done(Vec::new());
+        } else if let Role::Bot(_) = role {
+            self.served.core.services().messages.send_as_bot(sender, origin, messages, Box::new(done));
         } else {
             self.served.core.send(sender, origin, messages, Box::new(done));
         }

@@ -281,6 +281,11 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
         }
     }
 
+    /// The core node finds the role in the send's token.
+    fn send_as_bot(&self, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
+        self.send(sender, origin, messages, done);
+    }
+
     fn audit_send(&self, _: Caller, _: &[Outgoing]) {}
 
     fn register_device(self: Arc<Self>, user: UserId, device: Arc<Device>) {

@@ -6,6 +6,7 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
@@ -31,6 +32,7 @@ const SAMPLE_INTERVAL: u8 = 8;
 pub(super) struct ConnectionSendState {
     pub(super) gateway: Arc<Gateway>,
     pub(super) connection: Arc<Connection>,
+    pub(super) is_bot: AtomicBool,
     /// The lock that keeps messages in order. It must be taken before the `resends` lock, and is held while messages
     /// are forwarded. The value inside counts sends, so that the latency of one in every [`SAMPLE_INTERVAL`] is
     /// sampled.
@@ -76,7 +78,13 @@ struct PendingSend {
 
 impl ConnectionSendState {
     pub(super) fn new(gateway: Arc<Gateway>, connection: Arc<Connection>) -> Arc<ConnectionSendState> {
-        Arc::new(ConnectionSendState { gateway, connection, order: Mutex::default(), resends: Mutex::default() })
+        Arc::new(ConnectionSendState {
+            gateway,
+            connection,
+            is_bot: false.into(),
+            order: Mutex::default(),
+            resends: Mutex::default(),
+        })
     }
 
     /// Switches to the client's send epoch. Fails if that epoch has ended.
@@ -151,7 +159,11 @@ impl ConnectionSendState {
             let todo = sends.resends.lock().answered(number, outcomes, Instant::now());
             sends.execute_actions(todo);
         };
-        self.gateway.core().send(sender, self.connection.id(), messages, Box::new(done));
+        let (core, origin, done) = (self.gateway.core(), self.connection.id(), Box::new(done));
+        if self.is_bot.load(Ordering::Relaxed) {
+            return core.send_as_bot(sender, origin, messages, done);
+        }
+        core.send(sender, origin, messages, done);
     }
 
     fn execute_actions(self: &Arc<Self>, todo: ResendActions<PendingSend>) {

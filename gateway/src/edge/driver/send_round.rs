@@ -12,6 +12,7 @@
 //! - A batch is within the limits of one request, so whatever accepts a request accepts a batch.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use fanout::RequestError;
@@ -19,6 +20,7 @@ use fanout::service::{check_count, limits_conversation_rate};
 use logstore::id::{ShardId, UserId};
 
 use super::send::{ConnectionSendState, RequestBatch, SendRequest, parse_send_body};
+use crate::auth::Role;
 use crate::backend::RequestId;
 use crate::edge::connection::Connection;
 use crate::edge::session::Gateway;
@@ -41,6 +43,11 @@ impl SendRound {
     pub(super) fn new(gateway: Arc<Gateway>, connection: Arc<Connection>) -> SendRound {
         let sends = ConnectionSendState::new(gateway, connection);
         SendRound { sends, epoch: 0, batches: Vec::new(), decoded: SendBody::default() }
+    }
+
+    /// Notes the role of the connection's token.
+    pub(super) fn set_role(&self, role: Role) {
+        self.sends.is_bot.store(matches!(role, Role::Bot(_)), Ordering::Relaxed);
     }
 
     /// Adds a request, which counts as in flight from now on. An error is the response to this request alone.

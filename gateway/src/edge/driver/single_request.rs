@@ -116,6 +116,7 @@ async fn begin(
         audit_send_as_user(gateway, machine.caller(), &body);
     }
     let mut sends = SendRound::new(gateway.clone(), connection.clone());
+    sends.set_role(machine.caller().role);
     request::begin(gateway, connection, &mut sends, machine.caller(), operation, header, body)?;
     sends.submit();
     Ok(())

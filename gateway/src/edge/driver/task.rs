@@ -553,6 +553,7 @@ impl<S: ClientStream> Driver<S> {
         self.greeting = None;
         if let Some(claims) = claims {
             self.machine.greet(&claims);
+            self.sends.set_role(claims.role);
             let needs_checks = self.connection.identity().is_some_and(|who| !who.attached && who.user != UserId(0));
             self.session_trusted_until = needs_checks.then(|| timer_now() + SESSION_TRUSTED_FOR);
             self.reset_timer();

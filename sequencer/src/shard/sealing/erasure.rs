@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use logstore::id::{LogIndex, NodeId};
 use parking_lot::Mutex;
 
+use super::compaction::drops::CleanSegments;
 use crate::raft::transport::PendingReason;
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
@@ -25,7 +26,7 @@ pub struct PendingReplica {
 
 /// The progress of one shard's erasures.
 #[derive(Default)]
-pub(crate) struct ErasureProgress(Mutex<ErasureState>);
+pub(crate) struct ErasureProgress(Mutex<ErasureState>, Mutex<CleanSegments>);
 
 #[derive(Default)]
 struct ErasureState {
@@ -42,6 +43,10 @@ struct ErasureState {
 }
 
 impl ErasureProgress {
+    pub(super) fn clean_segments(&self) -> &Mutex<CleanSegments> {
+        &self.1
+    }
+
     /// The log index up to which erased data has been removed from this replica's files.
     pub(crate) fn clean_upto(&self) -> LogIndex {
         self.0.lock().clean_upto

@@ -90,10 +90,10 @@ fn selected_users(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::
             users.insert(user);
         }
     }
-    // A plain import keeps the messages of senders who have never been members.
+    // Watchers, and the senders of a plain import, need never have been members.
     for item in items_of(sets)? {
         if let Item::Record(record) = item?
-            && record.client_msg_id.is_imported()
+            && (record.kind != logstore::RecordKind::GROUP_EDITED || record.client_msg_id.is_imported())
             && conversations.contains(&record.conversation)
         {
             users.insert(record.sender);

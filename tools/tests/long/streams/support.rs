@@ -146,6 +146,24 @@ impl Device {
         device
     }
 
+    /// A connection that watches a room, and is not attached.
+    pub fn watching(address: &str, token: &str, room: &Chat) -> Device {
+        let mut device = Device { socket: TcpStream::connect(address).unwrap(), unread: BytesMut::new() };
+        device.socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let conversation =
+            skein_protocol::convert::id_bytes(u128::from_str_radix(room.conversation.as_str().unwrap(), 16).unwrap());
+        device.send(Operation::Hello, &proto::Hello { version: 1, token: token.into(), ..Default::default() });
+        device.send(Operation::WatchGroup, &proto::WatchGroup { conversation, ..Default::default() });
+        assert_eq!(device.next_of(Operation::WatchGroup).header.flags & frame::FLAG_ERROR, 0);
+        device
+    }
+
+    /// Waits for the next records of a watched room.
+    pub fn watched_texts(&mut self, count: usize) -> Vec<bytes::Bytes> {
+        let records = || proto::Watched::decode(self.next_of(Operation::Watched).body).unwrap().records;
+        std::iter::repeat_with(records).flatten().take(count).map(|record| record.content).collect()
+    }
+
     fn send(&mut self, operation: Operation, body: &impl Message) {
         let mut request = BytesMut::new();
         frame::encode(&mut request, 0, operation.number(), 1, body);

@@ -2,7 +2,7 @@
 //!
 //! The fast path makes one Raft proposal per shard and spawns no task. A request takes the slow path if any of its
 //! messages goes to a 1:1 conversation that does not exist yet, references media, is a reply in a thread, needs a
-//! verdict from the pre-send hook, or counts against a rate limit on another node. On the slow path, a task creates the
+//! verdict from the pre-send hook, counts against a rate limit on another node, or may be a bot's to a room. On the slow path, a task creates the
 //! conversation, records the media references, checks the root, and waits for the verdict and the count before proposing.
 //!
 //! Invariants:
@@ -13,6 +13,7 @@
 //!   verdicts.
 
 mod before_send;
+mod bots;
 mod replies;
 mod shard_batch;
 mod verdicts;
@@ -89,13 +90,22 @@ impl Sender {
     }
 
     /// Sends one request's messages; see [`crate::service::Messages::send`].
-    pub fn send(self: &Arc<Self>, sender: UserId, origin: ConnectionId, messages: Vec<Outgoing>, done: Done) {
+    /// `is_checked` makes it take the slow path.
+    #[inline(always)]
+    pub fn send(
+        self: &Arc<Self>,
+        (sender, origin): (UserId, ConnectionId),
+        messages: Vec<Outgoing>,
+        is_checked: bool,
+        done: Done,
+    ) {
         let over = self.rates.count_here(messages.iter().map(|message| message.conversation));
         let judged = self.start_before_send_check(sender, &messages, &over);
         let request = SendRequest { sender, origin, messages, over, judged, hashes: Vec::new(), done };
         let Some(request) = self.queue_behind_slow_request(request) else { return };
         let refers = request.messages.iter().any(|m| m.kind.has_extras() && refers_to_media_or_thread(m));
         if request.judged.is_none()
+            && !is_checked
             && !refers
             && !request.messages.iter().any(|message| self.rates.is_counted_elsewhere(message.conversation))
             && self.opens.all_open(&self.core, direct_conversations_of(&request.messages))
@@ -193,6 +203,7 @@ impl Sender {
     /// until the client resends them with a higher epoch (the number of its run of ordered sends).
     async fn open_conversations_and_propose(self: &Arc<Self>, request: SendRequest) {
         let request = before_send::await_and_apply_verdicts(request).await;
+        let request = self.check_watching_bots(request).await;
         let mut request = self.check_replies(request).await;
         let (done, mut failed) =
             self.media.record_media_references(request.sender, &mut request.messages, request.done).await;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use fanout::{Code, RequestError};
 use logstore::id::{SeqId, TimeMs, UserId};
-use sequencer::{GroupEdited, GroupSet, Level, Refusal};
+use sequencer::GroupEdited;
 use skein_model::RoomSet;
 use skein_protocol::convert::group::room_from_wire;
 
@@ -27,15 +27,7 @@ pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer
     }
     let (id, request_id) =
         (convert::conversation_id(&request.conversation)?, convert::request_id(&request.request_id)?);
-    let (groups, mut seq) = (&core.services().groups, SeqId(0));
-    if set != GroupSet::default() {
-        // Check the level first, so that a refused request changes nothing.
-        if core.sequencer().level() < Level::ELEVENTH {
-            return Err(Refusal::NeedsUpgrade.into());
-        }
-        seq = groups.edit(caller.user, id, GroupEdited::Set(set), request_id).await?;
-    }
-    let seq = seq.max(groups.set_room(caller.user, id, room, request_id).await?);
+    let seq = core.services().groups.set_with_room(caller.user, id, (set, room), request_id).await?;
     Ok(encode_group_reply(id, seq, Vec::new()))
 }
 

@@ -123,6 +123,9 @@ fn describe_abuse_metrics() {
         "Times that a request waited because its connection, user or address was above its rate"
     );
     describe_counter!("skein_requests_shed_total", "Requests dropped or deferred under overload, in favour of sends");
+    describe_gauge!("skein_room_viewers", "Connections that watch at least one room");
+    describe_counter!("skein_room_reads_total", "Times that the gateway read a room for all of its viewers");
+    describe_counter!("skein_room_records_total", "Records that those reads returned or skipped");
 }
 
 fn describe_shard_metrics() {

@@ -94,6 +94,7 @@ pub const TABLE: &[Refusals] = &[
             ("ada", r#"{"conversation": "$group", "set": {"name": " "}}"#, Code::BadName),
             ("ada", r#"{"conversation": "$group", "set": {"name": "$long"}}"#, Code::TooLong),
             ("ada", r#"{"conversation": "$group", "set": {"joining": 9}}"#, Code::BadField),
+            ("ada", r#"{"conversation": "$group", "set": {"watching": 0}}"#, Code::BadField),
             ("ada", r#"{"conversation": "$group", "set": {"members_max": 1000000}}"#, Code::LimitReached),
             ("ada", r#"{"conversation": "$nowhere", "set": {"name": "ours"}}"#, Code::NoSuchConversation),
             (
@@ -322,6 +323,15 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("group.get", &[("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation)]),
+    (
+        "group.watch",
+        &[
+            ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
+            ("ben", r#"{"conversation": "$room"}"#, Code::Banned),
+        ],
+    ),
+    ("group.unwatch", &[]),
+    ("group.watch_as_guest", &[("", r#"{"conversation": "$room"}"#, Code::Forbidden)]),
     ("group.pin", PIN),
     ("message.pin", PIN),
     (

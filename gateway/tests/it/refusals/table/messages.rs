@@ -74,6 +74,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "message.send",
         &[
+            ("ben", r#"{"messages": [{"conversation": "$room", "content": "?"}]}"#, Code::Banned),
             ("ben", r#"{}"#, Code::BadField),
             ("ben", r#"{"messages": [$one, $one, $one, $one]}"#, Code::TooMany),
             ("ben", r#"{"messages": [{"conversation": "$group", "content": "$long$long"}]}"#, Code::TooLong),
@@ -228,6 +229,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "message.stream_open",
         &[
+            ("shop as ben", r#"{"conversation": "$room"}"#, Code::Banned),
             ("ben", r#"{"conversation": "$group"}"#, Code::Forbidden),
             ("shop as ben", r#"{"conversation": "$ben_and_nobody"}"#, Code::NoSuchUser),
             ("shop as ben", r#"{"conversation": "$nowhere"}"#, Code::NoSuchConversation),
@@ -322,6 +324,7 @@ pub const TABLE: &[Refusals] = &[
     (
         "message.forward",
         &[
+            ("ben", r#"{"conversation": "$group", "seq_ids": [$said], "to_conversation": "$room"}"#, Code::Banned),
             ("ben", r#"{"conversation": "$group", "to_conversation": "$group"}"#, Code::BadField),
             ("ben", r#"{"conversation": "$group", "seq_ids": [1], "to_conversation": "$group"}"#, Code::NotAllowed),
             ("ben", r#"{"conversation": "$group", "seq_ids": [99], "to_conversation": "$group"}"#, Code::BadRange),

@@ -9,6 +9,27 @@ pub type Elsewhere = (&'static [Code], &'static str, &'static str, &'static str,
 
 pub const ELSEWHERE: &[Elsewhere] = &[
     (
+        &[Code::Forbidden, Code::NoSuchConversation, Code::LimitReached],
+        "group.watch",
+        "an open connection",
+        "gateway/tests/it/rooms.rs",
+        "guests_need_the_operators_consent_and_a_connection_has_few_watches",
+    ),
+    (
+        &[Code::NoSuchConversation],
+        "group.watch_as_guest",
+        "a gateway",
+        "gateway/tests/it/rooms.rs",
+        "guests_need_the_operators_consent_and_a_connection_has_few_watches",
+    ),
+    (
+        &[Code::Banned],
+        "message.edit",
+        "a former member of a room",
+        "gateway/tests/it/rooms.rs",
+        "a_ban_or_the_closing_of_a_room_ends_a_watch_at_its_record",
+    ),
+    (
         &[Code::Forbidden],
         "token.renew",
         "an open connection",

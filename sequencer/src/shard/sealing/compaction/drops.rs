@@ -10,13 +10,14 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use logstore::SegmentSet;
 use logstore::id::{ConversationId, ConversationName, LogIndex, SegmentOrdinal, SeqId, TimeMs, UserId};
 use logstore::merge::DropRules;
 use logstore::segment::{SealedRecord, Segment};
+use parking_lot::Mutex;
 
 use super::expiry;
 use crate::redaction::any_record_with_body;
@@ -34,6 +35,14 @@ pub(crate) struct SegmentAwaitingRewrite {
     pub(crate) since: TimeMs,
     /// Whether an erasure is pending. An erasure does not wait to be batched with other removals.
     pub(crate) erasure: bool,
+}
+
+/// The segments in which some erased users have no record, not even where they were never members. Finding that out
+/// reads much of a segment, so it is done only once.
+#[derive(Clone, Default)]
+pub(crate) struct CleanSegments {
+    erasures: BTreeMap<UserId, LogIndex>,
+    segments: Vec<Weak<Segment>>,
 }
 
 /// A row that tells compaction which data was removed. It is stored in the next segment written after the removal, and
@@ -108,11 +117,11 @@ pub(in crate::shard::sealing) fn any_segment_has_records(
 /// files.
 ///
 /// The callback `of_user` returns the conversations in which a given user has a member row. `open` lists the unfinished
-/// erasures. Other users' system logs are searched only for those erasures.
+/// erasures. The other conversations are searched only for those erasures.
 pub(crate) fn find_pending_drops(
     set: &SegmentSet,
     layout: &Layout,
-    open: &[Erasure],
+    (open, clean): (&[Erasure], &Mutex<CleanSegments>),
     of_user: &dyn Fn(UserId) -> Result<Vec<ConversationId>>,
 ) -> Result<BTreeMap<SegmentOrdinal, SegmentAwaitingRewrite>> {
     let mut found = BTreeMap::<SegmentOrdinal, SegmentAwaitingRewrite>::new();
@@ -145,7 +154,8 @@ pub(crate) fn find_pending_drops(
             }
         }
     }
-    add_segments_with_erased_signals(set, open, &mut found)?;
+    let known = clean.lock().clone();
+    *clean.lock() = add_segments_with_records_of_non_members(set, open, known, &mut found)?;
     Ok(found)
 }
 
@@ -171,27 +181,36 @@ pub(crate) fn is_any_removal_noted_after(set: &SegmentSet, after: LogIndex) -> R
     Ok(notes.next().transpose()?.is_some())
 }
 
-/// Adds to `found` the segments that hold notifications (such as friend requests) sent by erased users. These records
-/// are in the recipients' system logs, where the sender has no member row.
-fn add_segments_with_erased_signals(
+/// Adds to `found` the segments with records that erased users wrote where they have no member row: notifications in
+/// other users' system logs, and messages to a group from a watcher or from a plain import.
+fn add_segments_with_records_of_non_members(
     set: &SegmentSet,
     open: &[Erasure],
+    mut known: CleanSegments,
     found: &mut BTreeMap<SegmentOrdinal, SegmentAwaitingRewrite>,
-) -> Result<()> {
+) -> Result<CleanSegments> {
     let sealed_upto = set.segments().last().map_or(LogIndex(0), |segment| segment.span().upto);
     let noted: BTreeMap<_, _> =
         open.iter().filter(|erasure| erasure.upto <= sealed_upto).map(|erasure| (erasure.user, erasure.upto)).collect();
-    let Some(newest) = noted.values().max() else { return Ok(()) };
+    let (newest, mut segments) = (noted.values().max().copied().unwrap_or_default(), Vec::new());
+    if noted.iter().any(|(user, upto)| known.erasures.get(user) != Some(upto)) {
+        known.segments.clear();
+    }
     let is_erased = |record: &SealedRecord| {
         !record.kind.is_made() && noted.get(&record.sender).is_some_and(|upto| record.index <= *upto)
     };
-    for segment in set.segments().iter().filter(|segment| segment.span().after < *newest) {
-        let is_known = found.get(&segment.span().first).is_some_and(|known| known.erasure);
-        if !is_known && any_system_log_record_matches(segment, &is_erased)? {
+    for segment in set.segments().iter().filter(|segment| segment.span().after < newest) {
+        if found.get(&segment.span().first).is_some_and(|waiting| waiting.erasure) {
+            continue;
+        }
+        let is_known = known.segments.iter().any(|clean| clean.as_ptr() == Arc::as_ptr(segment));
+        if is_known || !any_record_outside_directs_matches(segment, &is_erased)? {
+            segments.push(Arc::downgrade(segment));
+        } else {
             mark_segment_for_erasure(found, segment);
         }
     }
-    Ok(())
+    Ok(CleanSegments { erasures: noted, segments })
 }
 
 /// Records that a segment must be rewritten to remove an erased user's data.
@@ -224,11 +243,11 @@ pub(super) fn mark_segment<'a>(
     waiting
 }
 
-fn any_system_log_record_matches(segment: &Segment, of: &dyn Fn(&SealedRecord) -> bool) -> Result<bool> {
+fn any_record_outside_directs_matches(segment: &Segment, of: &dyn Fn(&SealedRecord) -> bool) -> Result<bool> {
     for row in segment.directory() {
         let row = row?;
-        let is_system_log = matches!(row.conversation.name(), Some(ConversationName::System(_)));
-        if is_system_log && any_record_with_body(segment, row.conversation, (row.first, row.last), of)? {
+        let is_direct = matches!(row.conversation.name(), Some(ConversationName::Direct(..)));
+        if !is_direct && any_record_with_body(segment, row.conversation, (row.first, row.last), of)? {
             return Ok(true);
         }
     }

@@ -124,7 +124,8 @@ fn find_removed_data_still_in_segments(
             state.conversations_of(user).into_iter().map(|(conversation, _)| conversation).collect()
         })
     };
-    let mut waiting = drops::find_pending_drops(set, layout, &erasure::erasures_pending_locally(core), &of_user)?;
+    let (open, clean) = (erasure::erasures_pending_locally(core), core.sealing().erasure().clean_segments());
+    let mut waiting = drops::find_pending_drops(set, layout, (&open, clean), &of_user)?;
     if !core.read().0.erasures().list().is_empty() {
         let after = core.sealing().erasure().clean_upto();
         redactions::add_segments_with_redacted_data(set, layout, after, true, &mut waiting)?;

@@ -133,11 +133,10 @@ impl Audience {
 }
 
 impl ConversationRow {
-    /// The group's settings for watchers. A group that all members have left has no moderator, and so no room.
+    /// The group's settings for watchers, if it has ever been open to them.
     #[doc(hidden)]
     pub fn room(&self) -> Option<&Room> {
-        let has_members = || self.group.as_ref().is_some_and(|group| group.member_count > 0);
-        Some(&self.settings.as_ref()?.room).filter(|room| room.users.is_some() && has_members())
+        Some(&self.settings.as_ref()?.room).filter(|room| room.users.is_some())
     }
 
     /// See [`Room::lets_watchers_post`].

@@ -89,9 +89,6 @@ impl ShardState {
         let asked = Send::hash_of(RecordKind::GROUP_EDITED, &body);
         let stored = self.append_generated_record(key, RecordKind::GROUP_EDITED, asked, body, offset, out);
         after.settings.reset_confirmations_on_announcement(&edit.what, stored.seq);
-        if after.settings.is_dissolved {
-            after.settings.close_room((stored.seq, self.own.time));
-        }
         self.store_edited_group(edit, after, out);
         self.send_group_notifications(told, edit.group, &name, out);
         Ok(Outcome::Sent(stored))
@@ -299,6 +296,7 @@ impl ShardState {
             .get_mut(&edit.group)
             .expect("the group's conversation row exists, because it was just read");
         row.set_settings(edited.settings);
+        row.close_room_without_moderator();
         if row.lifetime_ms() != edited.lifetime_ms {
             row.set_lifetime(edited.lifetime_ms, self.own.time);
         }

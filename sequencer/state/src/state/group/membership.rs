@@ -224,6 +224,7 @@ impl ShardState {
                 self.own.unfinished.end(key.conversation, out.index);
             }
         }
+        row.close_room_without_moderator();
         row.remove_pending_joins(&body.joined);
         let shows_history = row.settings.as_ref().is_some_and(|settings| settings.shows_history);
         for &user in &body.joined {

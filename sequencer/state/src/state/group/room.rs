@@ -5,6 +5,8 @@
 //! - A watcher has no member row, so posting adds nothing to their conversations.
 //! - A watcher may write no more than an ordinary member: mutes, slow mode and `admins_post` apply, and so do bans.
 
+use std::sync::Arc;
+
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ConversationId, ConversationName, SeqId, TimeMs, UserId};
 use skein_model::{RoomSet, Watching};
@@ -113,12 +115,17 @@ impl ConversationRow {
     pub(in crate::state) fn is_open_at(&self, seq: SeqId) -> bool {
         self.room().and_then(|room| room.open_since(Audience::Users)).is_some_and(|first| first <= seq)
     }
-}
 
-impl GroupSettings {
-    /// Closes the room at the record that dissolves the group.
-    pub(super) fn close_room(&mut self, record: (SeqId, TimeMs)) {
-        self.room = self.room.updated(RoomSet::new(Some(Watching::Nobody), None), record);
+    /// Closes the room at the newest record, if that has dissolved the group or removed its last member.
+    pub(super) fn close_room_without_moderator(&mut self) {
+        let is_empty = self.group.as_ref().is_some_and(|group| group.member_count == 0);
+        let must_close = |settings: &&mut Arc<GroupSettings>| {
+            settings.room.watching() != Watching::Nobody && (is_empty || settings.is_dissolved)
+        };
+        if let Some(settings) = self.settings.as_mut().filter(must_close).map(Arc::make_mut) {
+            let closed = RoomSet::new(Some(Watching::Nobody), None);
+            settings.room = settings.room.updated(closed, (self.last_seq, self.last_time));
+        }
     }
 }
 
