@@ -5,22 +5,22 @@
 //! - A current member sees a message's newest version, even if it was edited while they were not a member. A former
 //!   member sees the version from when they last left.
 //! - Reaction counts are visible only to current members and watchers.
-//! - A watcher learns nothing of a record that they cannot see from a quote of it.
+//! - A watcher learns nothing of a message from before the opening, from a quote of it or from its reactions.
 //! - A reader who cannot see a message cannot learn its content from an edit or reaction record that refers to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use logstore::BodyPlace;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use logstore::{BodyPlace, RecordKind};
 use sequencer::Record;
 use sequencer::state::{
-    Changed, ChangesRow, EditBody, MemberRow, ReactorsRow, StateView, Upkeep, Viewer, changed_by, without_content,
+    Changed, ChangesRow, EditBody, ReactorsRow, StateView, Upkeep, Viewer, changed_by, without_content,
 };
 use skein_model::{Changes, ReactionCount};
 
 use crate::read::pages::RecordSource;
-use crate::read::quotes::{strip_stale_quotes, strip_unseen_quotes};
+use crate::read::quotes::{strip_quote_before, strip_stale_quotes};
 use crate::read::streams::{ended_streams, mark_interrupted};
 use crate::read::visibility::VisibleRecords;
 
@@ -33,8 +33,8 @@ pub(crate) struct ChangeSet {
     upkeep: Option<Arc<Upkeep>>,
     /// The streamed messages that are no longer open. One without a visible edit is shown as interrupted.
     ended_streams: Vec<SeqId>,
-    /// What the reader can see, if they are a watcher.
-    watcher: Option<MemberRow>,
+    /// See [`Viewer::watched_from`].
+    watched_from: Option<SeqId>,
 }
 
 /// The edits and reactions of one message that are visible to the reader.
@@ -57,10 +57,10 @@ impl ChangeSet {
     ) -> ChangeSet {
         let viewer = state.viewer(conversation, reader, now);
         let ended_streams = ended_streams(state, viewer.as_deref(), records);
-        let watcher = viewer.as_ref().filter(|viewer| viewer.is_watcher()).map(|viewer| MemberRow::clone(viewer));
+        let watched_from = viewer.as_ref().and_then(Viewer::watched_from);
         let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
         let (Some(upkeep), Some(member)) = (upkeep, &viewer) else {
-            return ChangeSet { ended_streams, watcher, ..ChangeSet::default() };
+            return ChangeSet { ended_streams, watched_from, ..ChangeSet::default() };
         };
         let messages = records.iter().filter(|record| record.head.kind.is_countable()).map(|record| record.head.seq);
         let mut messages: Vec<SeqId> = messages.filter(|seq| upkeep.may_have_changed(*seq)).collect();
@@ -75,7 +75,7 @@ impl ChangeSet {
                 VisibleChanges::load_message_changes_for_reader(state, conversation, (reader, member), changed)
             })
             .collect();
-        ChangeSet { messages, upkeep: Some(upkeep), ended_streams, watcher }
+        ChangeSet { messages, upkeep: Some(upkeep), ended_streams, watched_from }
     }
 
     /// Replaces each message's content with its newest edit, removes quotes of removed messages, and returns each
@@ -107,8 +107,8 @@ impl ChangeSet {
         }
         records.truncate(fitting);
         strip_stale_quotes(source, records, self.upkeep.as_deref()).await?;
-        if let Some(watcher) = &self.watcher {
-            strip_unseen_quotes(records, watcher);
+        if let Some(first) = self.watched_from {
+            strip_what_precedes_opening(records, first);
         }
         Ok(changes)
     }
@@ -129,7 +129,8 @@ impl VisibleChanges {
     ) -> VisibleChanges {
         let edits = edits_seen_by(member, changed);
         let mut reactions = Vec::new();
-        if member.is_active() && changed.counts().next().is_some() {
+        let is_current = member.is_active() && member.watched_from().is_none_or(|first| changed.seq >= first);
+        if is_current && changed.counts().next().is_some() {
             let part = state.reactors(conversation, changed.seq, ReactorsRow::part_of(reader));
             let own = part.and_then(|row| row.get(reader));
             let places = changed.reactions.iter().enumerate().filter(|(_, reaction)| reaction.count > 0);
@@ -190,6 +191,18 @@ pub(crate) fn strip_changes_to_hidden_messages(records: &mut [Record], visible: 
     for record in records {
         let changed = changed_by(record.head.kind, &record.body);
         if changed.is_some_and(|seq| !visible.holds(seq)) {
+            strip_content(record);
+        }
+    }
+}
+
+/// Strips what a watcher's records, which begin at `first`, say about earlier messages. A former member has seen some of
+/// those, but not what became of them.
+pub(crate) fn strip_what_precedes_opening(records: &mut [Record], first: SeqId) {
+    for record in records.iter_mut().filter(|record| record.head.seq >= first) {
+        strip_quote_before(record, first);
+        let is_reaction = record.head.kind == RecordKind::REACTED;
+        if is_reaction && changed_by(record.head.kind, &record.body).is_some_and(|seq| seq < first) {
             strip_content(record);
         }
     }

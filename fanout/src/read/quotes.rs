@@ -10,7 +10,7 @@ use logstore::id::{SeqId, TimeMs};
 use logstore::{Lifetime, RecordKind};
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, message, skip_field};
-use sequencer::state::{EditBody, MemberRow, StateView, Upkeep};
+use sequencer::state::{EditBody, StateView, Upkeep};
 use sequencer::{Record, Shard};
 
 use crate::extras::{Quote, join, split};
@@ -68,12 +68,10 @@ fn strip_quotes_of_gone_messages<'a>(
     }
 }
 
-/// Removes the quoted text from replies to messages that a watcher cannot see.
-pub(crate) fn strip_unseen_quotes(answers: &mut [Record], watcher: &MemberRow) {
-    for answer in answers {
-        if let Some(body) = without_quoted_text(answer.head.kind, &answer.body, &|seq| !watcher.sees(seq)) {
-            answer.body = body;
-        }
+/// Removes the quoted text from a reply to a message before `first`.
+pub(super) fn strip_quote_before(answer: &mut Record, first: SeqId) {
+    if let Some(body) = without_quoted_text(answer.head.kind, &answer.body, &|seq| seq < first) {
+        answer.body = body;
     }
 }
 

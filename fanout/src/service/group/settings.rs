@@ -174,7 +174,7 @@ pub(in crate::service) fn info(
     let member = state.member(group, reader).filter(|row| row.is_active());
     let role = member.map(|row| row.role);
     let mut settings = row.settings.as_deref().cloned().unwrap_or_default();
-    let is_watcher = || state.viewer(group, reader, now).is_some_and(|viewer| viewer.is_watcher());
+    let is_watcher = || state.viewer(group, reader, now).is_some_and(|viewer| viewer.watched_from().is_some());
     let is_public = settings.joining != Joining::Invited;
     let is_system = reader == SYSTEM_USER;
     let is_outsider = role.is_none() && !is_system;

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordKind};
 use prost::Message;
-use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView, Viewer};
+use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
 use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Refusal, Send};
 use skein_model::FIXED_LIMITS;
 use unicode_normalization::UnicodeNormalization;
 
 use crate::extras::{media_of, quote_of_root};
-use crate::read::changes::edits_seen_by;
-use crate::read::quotes::{strip_stale_quotes, strip_unseen_quotes};
+use crate::read::changes::{edits_seen_by, strip_what_precedes_opening};
+use crate::read::quotes::strip_stale_quotes;
 use crate::read::streams::{is_placeholder, name_of};
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
@@ -183,10 +183,10 @@ impl Messages {
         let now = shard.now();
         let looked = shard.look(|state| {
             let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
-            let watcher = state.viewer(conversation, user, now).filter(Viewer::is_watcher);
-            (visible_edit_seq_ids(state, (conversation, seq), user, now), upkeep, watcher.as_deref().cloned())
+            let watched_from = state.viewer(conversation, user, now).and_then(|viewer| viewer.watched_from());
+            (visible_edit_seq_ids(state, (conversation, seq), user, now), upkeep, watched_from)
         });
-        let (edits, upkeep, watcher) = looked.await?;
+        let (edits, upkeep, watched_from) = looked.await?;
         let (mut versions, mut bytes) = (Vec::new(), 0);
         for place in std::iter::once(seq).chain(edits).filter(|place| *place >= from) {
             if bytes > VERSIONS_PAGE_BYTES {
@@ -198,7 +198,9 @@ impl Messages {
                 self.read_edited_version(conversation, place).await?
             };
             strip_stale_quotes(&shard, version.as_mut_slice(), upkeep.as_deref()).await?;
-            watcher.iter().for_each(|watcher| strip_unseen_quotes(version.as_mut_slice(), watcher));
+            if let Some(first) = watched_from {
+                strip_what_precedes_opening(version.as_mut_slice(), first);
+            }
             bytes += version.as_ref().map_or(0, |version| version.body.len());
             versions.extend(version);
         }

@@ -151,3 +151,21 @@ async fn a_gateway_reads_up_to_a_dissolution_and_closing_hides_the_settings_that
         assert_eq!(RoomSet::decode(&watched.page.records[0].body).and_then(|set| set.watching), Some(Watching::Users));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_member_who_watches_learns_nothing_of_what_became_of_their_messages() {
+    let world = World::with_threads().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (messages, room) = (&world.services.messages, world.group(ann, &[ben]).await);
+    let seq = world.say(ann, room, "known").await;
+    world.services.groups.leave(ben, room, id_now()).await.unwrap();
+    messages.edit(ann, (room, seq), id_now(), (Bytes::new(), "secret".into())).await.unwrap();
+    messages.react(ann, (room, seq), id_now(), "secret", true).await.unwrap();
+    world.set_room(ann, room, Watching::Users).await;
+    messages.react(ann, (room, seq), id_now(), "ok", true).await.unwrap();
+    world.answer(ann, room, (seq, ann, "secret"), "public").await;
+    for (text, is_shown) in [("known", true), ("public", true), ("secret", false)] {
+        assert_eq!(world.shows(ben, room, text).await, is_shown, "{text}");
+    }
+    assert!(messages.history(ben, crate::messages::query(room)).await.unwrap().changes.is_empty());
+}

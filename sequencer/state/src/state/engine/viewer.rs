@@ -19,7 +19,7 @@ const END: SeqId = SeqId(u64::MAX);
 pub struct Viewer<'a> {
     row: Cow<'a, MemberRow>,
     unseen_edits: Range<SeqId>,
-    is_watcher: bool,
+    watched_from: Option<SeqId>,
 }
 
 impl<'a> StateView<'a> {
@@ -43,13 +43,13 @@ impl<'a> StateView<'a> {
 impl<'a> Viewer<'a> {
     pub fn of_member(row: &'a MemberRow) -> Viewer<'a> {
         let left_at = row.intervals.last().and_then(|interval| interval.end).unwrap_or(END);
-        Viewer { row: Cow::Borrowed(row), unseen_edits: left_at..END, is_watcher: false }
+        Viewer { row: Cow::Borrowed(row), unseen_edits: left_at..END, watched_from: None }
     }
 
     fn of_period(OpenPeriod { first, closed }: OpenPeriod) -> Viewer<'a> {
         let end = closed.map(|(last, _)| last.next());
         let row = MemberRow { intervals: [Interval { join: first, end }].into(), ..MemberRow::blank() };
-        Viewer { row: Cow::Owned(row), unseen_edits: end.unwrap_or(END)..END, is_watcher: true }
+        Viewer { row: Cow::Owned(row), unseen_edits: end.unwrap_or(END)..END, watched_from: Some(first) }
     }
 
     /// Adds the records from `first` on to those of the user's memberships.
@@ -59,7 +59,7 @@ impl<'a> Viewer<'a> {
         if member.intervals.last().is_some_and(|last| last.end.is_none() && last.join <= first) {
             return viewer;
         }
-        (viewer.unseen_edits.end, viewer.is_watcher) = (first, !member.is_active());
+        (viewer.unseen_edits.end, viewer.watched_from) = (first, (!member.is_active()).then_some(first));
         let row = viewer.row.to_mut();
         let has_cleared = member.intervals.first().is_some_and(|earliest| member.visible_from > earliest.join);
         if !has_cleared {
@@ -77,9 +77,9 @@ impl<'a> Viewer<'a> {
         !self.unseen_edits.contains(&edit)
     }
 
-    /// Whether the reader sees the conversation's new records without being a member.
-    pub fn is_watcher(&self) -> bool {
-        self.is_watcher
+    /// The record that opened the room, if the reader sees it without being a member.
+    pub fn watched_from(&self) -> Option<SeqId> {
+        self.watched_from
     }
 }
 
