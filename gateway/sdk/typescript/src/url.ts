@@ -11,6 +11,13 @@ export function socketUrl(server: string): string {
   return `ws${rest}/v1/ws${query}`;
 }
 
+/** The WebSocket addresses for the option `url`. */
+export function socketUrls(servers: string | string[]): string[] {
+  const urls = [servers].flat().map(socketUrl);
+  if (urls.length === 0) throw new TypeError("`url` must name at least one server");
+  return urls;
+}
+
 export function ipconfUrl(server: string, zone: string | undefined): string {
   const { rest, query } = parse(server);
   const zoneQuery = zone ? `${query ? "&" : "?"}zone=${encodeURIComponent(zone)}` : "";

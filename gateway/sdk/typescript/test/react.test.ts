@@ -9,13 +9,13 @@ import { type TestContext, after, test } from "node:test";
 import { build } from "esbuild";
 import { type Page, chromium } from "playwright-core";
 import { type ReactNode, createElement } from "react";
-import { MemoryStore, type Session, callAnonymously, login, textOf, toHex } from "skein-client";
+import { MemoryStore, type Session, Watching, callAnonymously, login, textOf, toHex } from "skein-client";
 import { SkeinProvider, useConversations, useSession, useTimeline } from "skein-client/react";
 import { TestNode, eventually, listen, next } from "./support/node.js";
 
 const findBrowser = "command -v chromium-headless-shell || command -v chromium";
 const browser = await chromium.launch({ executablePath: execFileSync("sh", ["-c", findBrowser]).toString().trim() });
-const node = await TestNode.create("abuse.user_messages=off");
+const node = await TestNode.create("abuse.user_messages=off", "abuse.guests=true");
 after(() => Promise.all([browser.close(), node.close()]));
 
 function readChatPage(file: string): string {
@@ -232,6 +232,41 @@ test("the hooks render empty values on a server", () => {
   const fetchTokens = () => assert.fail("a server render opens no session");
   const page = createElement(SkeinProvider, { url: node.url, fetchTokens }, createElement(Chat));
   assert.equal(renderToString(page), "connecting,0,true");
+});
+
+test("REACT.md's room page serves a guest and a user, also in strict mode", async (context) => {
+  const [tokens, owner] = await Promise.all([node.register(), node.connect()]);
+  const { conversation } = await owner.call("group.create", { name: "Launch" });
+  await owner.call("group.set", { conversation, set: { watching: Watching.ANYONE, watchersPost: true } });
+  await owner.send(conversation, "welcome");
+  const example = /`room\.jsx`.*?```jsx\n(.*?)\n```/s.exec(readFileSync("REACT.md", "utf8"))?.[1] ?? "";
+  const [id, url] = [toHex(conversation), node.url];
+  const page = await openPage(
+    context,
+    `${example}
+    import { StrictMode } from "react";
+    import { createRoot } from "react-dom/client";
+    import { SkeinProvider } from "skein-client/react";
+    createRoot(document.body.appendChild(document.createElement("main"))).render(
+      <StrictMode>
+        <div id="guest"><LiveRoom id="${id}" guestUrl="${url}" /></div>
+        <div id="wrong"><LiveRoom id="general" guestUrl="${url}" /></div>
+        <SkeinProvider url="${url}" tokens={{ user: "${tokens.user}", accessToken: "${tokens.accessToken}" }}>
+          <div id="user"><LiveRoom id="${id}" /></div>
+        </SkeinProvider>
+      </StrictMode>,
+    );`,
+  );
+  const see = (part: string, text: string) => page.locator(`#${part}`).getByText(text).waitFor();
+  await see("wrong", "32 hexadecimal digits");
+  await see("guest", `${owner.user.name}: welcome`);
+  await page.locator("#user input").fill("hello");
+  await page.keyboard.press("Enter");
+  for (const part of ["guest", "user"]) await see(part, `${tokens.name}: hello`);
+  assert.equal(await page.locator("#guest input").count(), 0);
+  await owner.call("group.set", { conversation, set: { watching: Watching.USERS } });
+  await see("guest", "Ended: ");
+  await see("user", "Launch");
 });
 
 test("a thread's timeline shows its root and replies, and sends into the thread", async (context) => {

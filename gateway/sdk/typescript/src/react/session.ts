@@ -73,8 +73,10 @@ export function useSession(): SessionState {
   }, [opened]);
 }
 
-export function useOpened(): Opened {
+/** A guest needs no provider, and never gets a session. */
+export function useOpened(isGuest = false): Opened {
   const opened = useContext(Context);
+  if (isGuest) return OPENING;
   if (!opened) throw new Error("the hooks of skein-client/react must be used inside a <SkeinProvider>");
   return opened;
 }

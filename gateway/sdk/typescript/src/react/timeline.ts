@@ -71,7 +71,7 @@ export function useTimeline(
 }
 
 /** An id often comes from the page's address, so a wrong one must not throw. */
-function parseId(id: unknown): { id?: string; idError?: TypeError } {
+export function parseId(id: unknown): { id?: string; idError?: TypeError } {
   if (typeof id === "string" && /^[\da-f]{32}$/i.test(id)) return { id };
   return id ? { idError: wrongArgument("a conversation id", "a string of 32 hexadecimal digits", id) } : {};
 }

@@ -78,7 +78,7 @@ export function awaitsUpload({ files, error }: PendingMessage): boolean {
 }
 
 /** The message as it is sent, with the ids of its uploaded files. */
-export function withMedia({ message, files }: PendingMessage): proto.Outgoing {
+export function withMedia({ message, files }: Pick<PendingMessage, "message" | "files">): proto.Outgoing {
   if (!files) return message;
   const extras = message.extras ?? create(proto.ExtrasSchema);
   return {

@@ -45,8 +45,8 @@ export interface SessionEvents {
   reset: undefined;
 }
 
-export class Emitter {
-  readonly #listeners: Record<keyof SessionEvents, Set<(value: never) => void>> = {
+export function createSessionEmitter(): Emitter<SessionEvents> {
+  return new Emitter<SessionEvents>({
     message: new Set(),
     record: new Set(),
     update: new Set(),
@@ -61,9 +61,18 @@ export class Emitter {
     presence: new Set(),
     status: new Set(),
     reset: new Set(),
-  };
+  });
+}
 
-  on<E extends keyof SessionEvents>(event: E, listener: (value: SessionEvents[E]) => void): () => void {
+export class Emitter<Events> {
+  readonly #listeners: Record<keyof Events, Set<(value: never) => void>>;
+
+  /** Takes an empty set for each event. */
+  constructor(listeners: Record<keyof Events, Set<(value: never) => void>>) {
+    this.#listeners = listeners;
+  }
+
+  on<E extends keyof Events & string>(event: E, listener: (value: Events[E]) => void): () => void {
     const names = Object.keys(this.#listeners);
     checkType(event, "string", "the event");
     if (!names.includes(event)) {
@@ -77,7 +86,7 @@ export class Emitter {
     return () => void listeners.delete(listener);
   }
 
-  emit<E extends keyof SessionEvents>(event: E, value: SessionEvents[E]): void {
+  emit<E extends keyof Events>(event: E, value: Events[E]): void {
     for (const listener of [...this.#listeners[event]]) callListener(listener, value as never);
   }
 }

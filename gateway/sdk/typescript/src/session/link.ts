@@ -1,4 +1,4 @@
-// Keeps a session connected: it signs in, sends heartbeats, renews the token, and reconnects with jitter.
+// Keeps a session or a guest connected: it signs in, sends heartbeats, renews the token, and reconnects with jitter.
 //
 // Invariants: there is at most one connection at a time. The listener hears `connected` before any push of a
 // connection, and `disconnected` after its last.
@@ -79,7 +79,8 @@ export class Link {
 
   constructor(
     private readonly options: LinkOptions,
-    private readonly credentials: Credentials,
+    /** A guest has none. */
+    private readonly credentials: Credentials | undefined,
     private readonly clock: ServerClock,
     private readonly listener: LinkListener,
   ) {}
@@ -193,7 +194,8 @@ export class Link {
   }
 
   async #signIn(connection: Connection): Promise<void> {
-    const tokens = await this.credentials.get(connection, this.clock.now(), this.#refusedToken);
+    const { credentials } = this;
+    const tokens = await credentials?.get(connection, this.clock.now(), this.#refusedToken);
     // Pushes can be in the same WebSocket message as the reply, and so arrive before `await` returns.
     const early: Push[] = [];
     connection.onPush = (push) => early.push(push);
@@ -211,20 +213,21 @@ export class Link {
     const closed = new Canceller();
     void connection.closed.then(() => closed.abort());
     void this.#sendHeartbeats(connection, Number(hello.heartbeatMs), closed);
-    this.#renewTokens(connection, tokens, closed).catch((error: unknown) => closeFor(connection, error));
+    if (!credentials || !tokens) return;
+    this.#renewTokens(connection, credentials, tokens, closed).catch((error: unknown) => closeFor(connection, error));
   }
 
-  async #sayHello(connection: Connection, tokens: proto.Tokens): Promise<proto.HelloReply> {
+  async #sayHello(connection: Connection, tokens: proto.Tokens | undefined): Promise<proto.HelloReply> {
     try {
       const hello = await connection.call("hello", {
         version: VERSION,
-        capabilities: ["sparse_cursor", "threads"],
-        token: tokens.accessToken,
+        capabilities: ["sparse_cursor", "threads", "rooms"],
+        token: tokens?.accessToken,
         device: this.options.device,
         deviceClass: isPage() ? WEB_DEVICE_CLASS : 0,
         client: this.options.client,
         cursor: await this.listener.cursor(),
-        attach: true,
+        attach: tokens !== undefined,
         // The receiver reads the missed records itself, at the pace of the link.
         bodies: false,
       });
@@ -233,7 +236,7 @@ export class Link {
     } catch (error) {
       // The token may only have expired, so the next attempt uses a new one. If that is refused too, the session ends.
       const isRefused = error instanceof SkeinError && error.code === "unauthenticated";
-      if (!isRefused || !this.credentials.canRefresh(tokens)) throw error;
+      if (!isRefused || !tokens || !this.credentials?.canRefresh(tokens)) throw error;
       if (this.#refusedToken !== undefined && tokens.accessExpiresMs > this.clock.now()) throw error;
       this.#refusedToken = tokens.accessToken;
       throw new SkeinError("disconnected", error.message);
@@ -259,19 +262,24 @@ export class Link {
     }
   }
 
-  async #renewTokens(connection: Connection, first: proto.Tokens, closed: CancelSignal): Promise<void> {
+  async #renewTokens(
+    connection: Connection,
+    credentials: Credentials,
+    first: proto.Tokens,
+    closed: CancelSignal,
+  ): Promise<void> {
     // A connection accepts only tokens of its own sign-in. After a new sign-in in another tab, `hello` decides.
     const reconnect = (cause: unknown): never => {
       const error = toSkeinError(cause, "disconnected");
       if (!error.temporary) this.drop(`the token was not renewed: ${error.message}`);
       throw new SkeinError("disconnected", error.message);
     };
-    for (let tokens = first; tokens.accessExpiresMs !== 0n && this.credentials.canRefresh(tokens);) {
+    for (let tokens = first; tokens.accessExpiresMs !== 0n && credentials.canRefresh(tokens);) {
       const leftMs = Number(tokens.accessExpiresMs) - this.clock.now();
       await sleep(Math.max(leftMs * RENEWAL_POINT, backoffMs(1, Math.random())), closed);
       if (closed.aborted) return;
       try {
-        const fresh = await this.credentials.get(connection, this.clock.now(), tokens.accessToken);
+        const fresh = await credentials.get(connection, this.clock.now(), tokens.accessToken);
         const { expiresAtMs } = await connection.call("token.renew", { token: fresh.accessToken }).catch(reconnect);
         tokens = { ...fresh, accessExpiresMs: expiresAtMs };
       } catch (cause) {

@@ -38,6 +38,10 @@ export class Outbox {
     return this.#messages.size;
   }
 
+  get epoch(): number {
+    return this.#epoch;
+  }
+
   /** When sending resumes, if it waits only for a retry delay. */
   get resumeAtMs(): number | undefined {
     return this.#epochHasEnded && this.#inFlight.size === 0 ? this.#resumeAtMs : undefined;
@@ -118,6 +122,11 @@ export class Outbox {
     this.#taken.delete(id);
     this.#epochHasEnded = true;
     this.#resumeAtMs = Math.max(this.#resumeAtMs, resumeAtMs);
+  }
+
+  /** Ends an epoch in which a message from outside the queue was refused, unless it is over already. */
+  endEpoch(epoch: number): void {
+    if (epoch === this.#epoch) this.#epochHasEnded = true;
   }
 
   /** Makes later batches at most half as large as this one. */

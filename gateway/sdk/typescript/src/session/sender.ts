@@ -84,6 +84,17 @@ export class Sender {
     });
   }
 
+  /** The epoch for a message that bypasses the queue. */
+  get epoch(): number {
+    return this.#outbox.epoch;
+  }
+
+  /** Call it after a temporary refusal of such a message. The next epoch begins once the queue's order allows. */
+  endEpoch(epoch: number): void {
+    this.#outbox.endEpoch(epoch);
+    this.#sendBatches();
+  }
+
   list(): PendingMessage[] {
     return this.#outbox.list();
   }
@@ -385,7 +396,12 @@ export class Sender {
 }
 
 /** The record that the server stored for the message at `position` of a batch. */
-function toRecord(message: proto.Outgoing, sender: bigint, reply: proto.SendReply, position: number): proto.Record {
+export function toRecord(
+  message: proto.Outgoing,
+  sender: bigint,
+  reply: proto.SendReply,
+  position: number,
+): proto.Record {
   const { conversation, clientMsgId, kind, content, extras } = message;
   return create(proto.RecordSchema, {
     conversation,

@@ -28,18 +28,22 @@ import { type HistoryPage, type HistoryQuery, type SearchQuery, listRows, search
 import { type Commit, Replica } from "../replica/replica.js";
 import { type Owner, type Span, cursors, profiles, receipts, rows, spans } from "../replica/tables.js";
 import { transactOrRebuild } from "../replica/wipe.js";
+import { Poster } from "../room/poster.js";
+import type { Room } from "../room/room.js";
+import { Rooms } from "../room/rooms.js";
+import { findRoomRefusal } from "../room/watch.js";
 import { type SearchPage, type ServerSearchOptions, toSearchPage, toSearchRequest } from "../search.js";
 import type { Transaction } from "../store/store.js";
 import type { StreamSnapshot } from "../stream/state.js";
 import { type StreamOptions, type StreamWriter, Writer } from "../stream/writer.js";
 import { Alarm, ServerClock } from "../timing.js";
 import { type DownloadOptions, Transfers, type UploadOptions, isBlob } from "../transfer.js";
-import { socketUrl } from "../url.js";
+import { socketUrls } from "../url.js";
 import { Auditor } from "./auditor.js";
 import { Chore } from "./chore.js";
 import { Credentials, type SignIn, claimStore, findSignIn } from "./credentials.js";
 import { Ending } from "./ending.js";
-import { Emitter, type SessionEvents, type Status } from "./events.js";
+import { type SessionEvents, type Status, createSessionEmitter } from "./events.js";
 import { GatewayChooser } from "./gateways.js";
 import { readHistory } from "./history.js";
 import { Housekeeper } from "./housekeeper.js";
@@ -76,7 +80,7 @@ type Notice =
 
 /** A device that is signed in. It stays connected, keeps its store in sync, and sends the offline queue. */
 export class Session {
-  readonly #events = new Emitter();
+  readonly #events = createSessionEmitter();
   readonly #clock: ServerClock;
   readonly #expiry = new Alarm(() => void this.#replica.submit([{ type: "expire" }]));
   /** Removes the listeners for the browser's network events, and stops the stream writers. */
@@ -87,6 +91,7 @@ export class Session {
   readonly #receiver: Receiver;
   readonly #transfers: Transfers;
   readonly #sender: Sender;
+  readonly #rooms: Rooms;
   readonly #housekeeper: Housekeeper;
   readonly #auditor: Auditor;
   readonly #verifier: Chore;
@@ -104,8 +109,7 @@ export class Session {
   static async open(options: SessionOptions): Promise<Session> {
     checkOptions(options);
     const platform = resolvePlatform(options);
-    const urls = [options.url].flat().map(socketUrl);
-    if (urls.length === 0) throw new TypeError("`url` must name at least one server");
+    const urls = socketUrls(options.url);
     const { store, fetchTokens } = options;
     const provider = fetchTokens ? withTimeLimit(fetchTokens, options.fetchTokensTimeoutMs ?? undefined) : undefined;
     const signIn = await findSignIn(options, provider);
@@ -164,6 +168,10 @@ export class Session {
       changed: (discardedId) => this.#announceQueue(discardedId),
       uploadProgressed: (id, progress) => this.#emit("upload", { id, ...progress }),
     });
+    const poster = new Poster(user, this.#clock, this.#transfers, this.#sender, (record) =>
+      this.#storeIfMember(record),
+    );
+    this.#rooms = new Rooms(this.#clock, poster);
     this.#link = this.#createLink(urls, saved.owner.device, options, platform);
     this.#tabs = openChannel(options.store.channel);
   }
@@ -198,6 +206,8 @@ export class Session {
    */
   async call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
     const checked = toRequest(operation, request);
+    const set = operation === "group.set" ? (checked as proto.SetGroup).set : undefined;
+    if (isSet(set?.watching ?? set?.watchersPost)) await this.#checkSupport(findRoomRefusal);
     const reply = await this.#link.call(operation, checked);
     // A new 1:1 has no record yet that would bring its row.
     if (operation === "conversation.open") {
@@ -227,7 +237,7 @@ export class Session {
   async openStream(conversation: Uint8Array, options: StreamOptions = {}): Promise<StreamWriter> {
     checkConversation(conversation);
     checkType(options, "object", "`options`");
-    if (options.extras?.thread) await this.#checkThreads();
+    if (options.extras?.thread) await this.#checkSupport(findThreadRefusal);
     const { seqId, idleMs } = await this.call("message.stream_open", { conversation, extras: options.extras });
     const limits = { idleMs: Number(idleMs), textBytes: this.#hello?.textBytesMax ?? 0 };
     return new Writer(this.#link, conversation, seqId, limits, this.#closed);
@@ -242,6 +252,11 @@ export class Session {
     listener: (snapshot: StreamSnapshot) => void,
   ): () => void {
     return this.#streams.watch(message, listener);
+  }
+
+  /** Watches a group that is open to users, without joining it. Nothing of it reaches the store. */
+  openRoom(conversation: Uint8Array): Room {
+    return this.#rooms.open(conversation);
   }
 
   /** The offline queue, oldest first. After the server has ended the session, these are the unsent messages. */
@@ -379,9 +394,9 @@ export class Session {
     this.#announceSignOut();
   }
 
-  async #checkThreads(): Promise<void> {
+  async #checkSupport(findRefusal: (hello: proto.HelloReply) => SkeinError | undefined): Promise<void> {
     if (!this.#hello) await this.call("ping", {});
-    const refusal = this.#hello && findThreadRefusal(this.#hello);
+    const refusal = this.#hello && findRefusal(this.#hello);
     if (refusal) throw refusal;
   }
 
@@ -405,6 +420,7 @@ export class Session {
         this.#sender.connected(connection, hello.batchMessagesMax);
         for (const part of [this.#housekeeper, this.#verifier, this.#lostMessages]) part.connected(connection);
         this.#streams.connected();
+        this.#rooms.connected(connection, hello);
         this.#hello = hello;
         // The clock has just been corrected.
         this.#expiry.set(0);
@@ -412,7 +428,10 @@ export class Session {
       },
       pushed: (push) => this.#handlePush(push),
       disconnected: () => this.#disconnectParts(),
-      statusChanged: (status) => this.#setStatus(status),
+      statusChanged: (status) => {
+        if (status.state === "offline") this.#rooms.disconnected(status.error);
+        this.#setStatus(status);
+      },
       failed: (error) => void this.#end(error),
     });
   }
@@ -444,7 +463,15 @@ export class Session {
     if (push.name === "push.typing") this.#emit("typing", push.body);
     else if (push.name === "push.presence") for (const user of push.body.presences) this.#emit("presence", user);
     else if (push.name === "push.stream") this.#streams.pushed(push.body);
+    else if (push.name === "push.watched") this.#rooms.pushed(push.body);
     else this.#receiver.pushed(push);
+  }
+
+  /** The server does not deliver a message to the connection that sent it, so a member's post comes from its ack. */
+  #storeIfMember(record: proto.Record): void {
+    const store = (row?: proto.Conversation) => row?.active && !this.#closing && this.#receiver.acked(record);
+    // Only the store can fail here, and that ends the session.
+    this.conversation(record.conversation).then(store, () => undefined);
   }
 
   #dequeueOwn(records: proto.Record[]): void {
@@ -533,7 +560,7 @@ export class Session {
 
   #disconnectParts(): void {
     const background = [this.#housekeeper, this.#auditor, this.#verifier, this.#lostMessages];
-    for (const part of [this.#receiver, this.#sender, ...background]) part.disconnected();
+    for (const part of [this.#receiver, this.#sender, this.#rooms, ...background]) part.disconnected();
   }
 
   #end(error?: SkeinError): Promise<void> {
@@ -546,6 +573,7 @@ export class Session {
     if (lastRequest) await lastRequest.catch(() => undefined);
     const reason = error ?? new SkeinError("closed", "the session is closed");
     this.#link.stop(reason);
+    this.#rooms.stop(error);
     this.#disconnectParts();
     this.#streams.stop();
     this.#expiry.set();

@@ -29,6 +29,9 @@ export interface Group {
   /** Whether members may pin messages too. */
   membersPin?: boolean;
   announcement?: string;
+  /** Who may watch, as one of `Watching`. It is missing if the server has no rooms. */
+  watching?: number;
+  watchersPost?: boolean;
 }
 
 export class Conversations {
@@ -154,8 +157,8 @@ export class Conversations {
   private async fetchGroup(conversation: Uint8Array): Promise<Group> {
     const { set, role, pending, announcement } = await this.session.call("group.get", { conversation });
     const requests = pending.filter(({ invitedBy }) => invitedBy === 0n).map(({ user }) => user);
-    const { avatar = "", description = "", joining, membersPin } = set ?? {};
-    return { avatar, description, role, joining, requests, membersPin, announcement };
+    const { avatar = "", description = "", joining, membersPin, watching, watchersPost } = set ?? {};
+    return { avatar, description, role, joining, requests, membersPin, announcement, watching, watchersPost };
   }
 
   private async fetchMembers(conversation: Uint8Array): Promise<proto.Member[]> {

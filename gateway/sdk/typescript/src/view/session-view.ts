@@ -16,7 +16,7 @@ export interface ViewOptions {
   labels?: (() => NameLabels) | undefined;
 }
 
-const ENGLISH: NameLabels = { system: "System", unknownUser: "Unknown user" };
+export const ENGLISH: NameLabels = { system: "System", unknownUser: "Unknown user" };
 
 /** Create one for a session, with the session's store, and then call `load`. */
 export class SessionView {
