@@ -1,5 +1,5 @@
-// The open conversation and its side panel. They live in the address's fragment, so that a reload keeps them and a
-// phone's back gesture closes them.
+// The open conversation and its side panel, or a room. They live in the address's fragment, so that a reload keeps them
+// and a phone's back gesture closes them.
 //
 // Invariant: the browser's history leads only outwards, from a panel to its chat to the list. Closing a screen therefore
 // goes back in the history, so that the back gesture never opens it again.
@@ -12,6 +12,8 @@ export interface Route {
   /** The conversation's id, in hexadecimal. */
   conversation?: string;
   panel?: Panel;
+  /** The id of a group that is watched instead. Its page needs no sign-in. */
+  room?: string;
 }
 
 export const route = signal(parseFragment(location.hash));
@@ -52,8 +54,8 @@ export function parseThread(panel: Panel): bigint | undefined {
   return panel.startsWith("thread-") ? BigInt(panel.slice("thread-".length)) : undefined;
 }
 
-export function formatFragment({ conversation, panel }: Route): string {
-  return `#/${[conversation, panel].filter(Boolean).join("/")}`;
+export function formatFragment({ conversation, panel, room }: Route): string {
+  return room ? `#/room/${room}` : `#/${[conversation, panel].filter(Boolean).join("/")}`;
 }
 
 /** Tells whether a side panel leaves the conversation visible. The style sheet has the same width. */
@@ -81,12 +83,12 @@ function updateHistory(): void {
   }
 }
 
-function measureDepth({ conversation, panel }: Route): number {
-  return [conversation, panel].filter(Boolean).length;
+function measureDepth({ conversation, panel, room }: Route): number {
+  return [conversation ?? room, panel].filter(Boolean).length;
 }
 
 function parseFragment(fragment: string): Route {
   const [, conversation, panel] =
     /^#\/([0-9a-f]{32})(?:\/(details|search|thread-[1-9]\d{0,15}))?$/.exec(fragment) ?? [];
-  return { conversation, panel: panel as Panel | undefined };
+  return { conversation, panel: panel as Panel | undefined, room: /^#\/room\/([0-9a-f]{32})$/.exec(fragment)?.[1] };
 }

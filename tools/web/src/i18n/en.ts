@@ -158,6 +158,41 @@ export const en = {
     amount === 0 ? "No replies yet" : `${amount.toLocaleString("en")} ${amount === 1 ? "reply" : "replies"}`,
   rootUnavailable: "The first message of this thread is not available",
 
+  // Rooms
+  room: "Live room",
+  live: "Live",
+  connecting: "Connecting…",
+  roomOffline: "Offline. The room goes on when you reconnect.",
+  noRoomMessages: "No messages yet",
+  skippedRecords: (amount: number) => `${count(amount, "update")} skipped to keep up`,
+  watchingAsGuest: "You are watching as a guest.",
+  watchersCannotPost: "Watchers cannot write in this room.",
+  signInForFiles: "Sign in to see the attachment",
+  openChat: "Open the chat",
+  backToRoom: "Back to the room",
+  roomClosed: "This room has been closed",
+  roomUnavailable: "This room is not available",
+  roomMayNeedSignIn: "If it is for signed-in users, you can watch it after signing in.",
+  signInToWatch: "Sign in to watch this room",
+  noGuests: "This server does not admit guests.",
+  bannedFromRoom: "You are banned from this room",
+  whoMayWatch: "Who may watch",
+  audiences: { NOBODY: "Nobody", USERS: "Users", ANYONE: "Anyone" },
+  audienceTexts: {
+    NOBODY: "Only members can read this group.",
+    USERS: "Any signed-in user with the link can read, without joining, what is written while the room is open.",
+    ANYONE:
+      "Anyone with the link can read what is written while the room is open. They need no account if this server admits guests.",
+  },
+  watchersPost: "Watchers may post",
+  roomAddress: "Link to the room",
+  roomAddressText: "Send this link to the people who should watch.",
+  openedRoom: (actor: string, toAnyone: boolean, withPosts: boolean) =>
+    `${actor} let ${toAnyone ? "anyone" : "all signed-in users"} watch the group${withPosts ? ", and let watchers post" : ""}`,
+  closedRoom: (actor: string) => `${actor} closed the group to watchers`,
+  letWatchersPost: (actor: string) => `${actor} let watchers post`,
+  stoppedWatchersPosting: (actor: string) => `${actor} stopped watchers from posting`,
+
   // Pinned messages
   pinMessage: "Pin",
   unpinMessage: "Unpin",

@@ -1,6 +1,6 @@
-// Chooses between the sign-in screen and the app, and owns the session's lifetime.
+// Chooses between the sign-in screen, a room for guests and the app, and owns the session's lifetime.
 
-import { signal } from "@preact/signals";
+import { signal, useSignal } from "@preact/signals";
 import { Session, storedTokens, storedUnsent, type proto } from "skein-client";
 import { baseUrl, storeName } from "../base.ts";
 import { hasCode } from "../errors.ts";
@@ -8,9 +8,10 @@ import { Account } from "../model/account.ts";
 import { listDraftTexts } from "../model/drafts.ts";
 import { rewriteUrl } from "../model/media.ts";
 import { unsubscribeFromPush } from "../model/push.ts";
-import { navigate } from "../route.ts";
+import { navigate, route } from "../route.ts";
 import { openStore } from "../store.ts";
 import { AccountContext } from "./context.ts";
+import { GuestRoom } from "./room/page.tsx";
 import { Shell } from "./shell.tsx";
 import { SignIn, type EndedSession } from "./sign-in.tsx";
 
@@ -27,7 +28,7 @@ export function App() {
     case "starting":
       return null;
     case "signIn":
-      return <SignIn ended={screen.value.ended} onTokens={openSession} />;
+      return <SignedOut key={route.value.room} room={route.value.room} ended={screen.value.ended} />;
     case "app":
       return (
         <AccountContext value={screen.value.account}>
@@ -35,6 +36,14 @@ export function App() {
         </AccountContext>
       );
   }
+}
+
+/** Signing in leaves the route as it is, and so leads back to the room. */
+function SignedOut({ room, ended }: { room?: string; ended?: EndedSession }) {
+  const signingIn = useSignal(false);
+  if (room && !signingIn.value) return <GuestRoom id={room} onSignIn={() => (signingIn.value = true)} />;
+  const back = room === undefined ? undefined : () => (signingIn.value = false);
+  return <SignIn ended={ended} onTokens={openSession} onBackToRoom={back} />;
 }
 
 /** Opens the stored session, which needs no connection, or else asks the user to sign in. */

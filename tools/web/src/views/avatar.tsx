@@ -50,6 +50,10 @@ export function pickHue(id: bigint): string {
   return `hue-${id % HUES}`;
 }
 
+export function findInitial(name: string): string | undefined {
+  return graphemes.segment(name).containing(0)?.segment.slice(0, 16).toUpperCase();
+}
+
 /** Returns the URL of an uploaded picture once it has loaded. A failed download is repeated on the next connection. */
 export function usePicture(id: bigint | undefined, origin?: Origin): { url?: string; failed?: boolean } {
   const { media, connection, offline } = useAccount();
@@ -70,7 +74,7 @@ function Avatar({ name, avatar = "", classes }: { name: string; avatar?: string;
   const { url } = usePicture(parseMediaId(avatar));
   return (
     <span class={["avatar", ...classes].filter(Boolean).join(" ")} aria-hidden="true">
-      {url ? <img src={url} alt="" /> : graphemes.segment(name).containing(0)?.segment.slice(0, 16).toUpperCase()}
+      {url ? <img src={url} alt="" /> : findInitial(name)}
     </span>
   );
 }

@@ -1,6 +1,6 @@
 // One-line descriptions of conversations, records and users, in the current language.
 
-import { Kind, streamStateOf, toHex, type proto } from "skein-client";
+import { Kind, streamStateOf, toHex, Watching, type proto } from "skein-client";
 import { cutPreview, isGroup, readText, Standing, type Content } from "skein-client/view";
 import { formatDateTime, formatList, formatRecent, isolate } from "../i18n/format.ts";
 import { t } from "../i18n/index.ts";
@@ -86,9 +86,7 @@ function describeGroupChange({ account, conversation }: Scope, { what }: proto.G
   const actor = describeSender(account, sender, conversation);
   switch (what.case) {
     case "set":
-      return what.value.name === undefined
-        ? t().updatedGroup(actor)
-        : t().renamedGroup(actor, isolate(what.value.name));
+      return describeSettings(actor, what.value);
     case "announced":
       return what.value ? t().announced(actor, what.value) : t().removedAnnouncement(actor);
     case "roles":
@@ -111,6 +109,15 @@ function describeGroupChange({ account, conversation }: Scope, { what }: proto.G
     default:
       return t().updatedGroup(actor);
   }
+}
+
+/** The settings for watchers change in a record of their own. */
+function describeSettings(actor: string, { name, watching, watchersPost }: proto.GroupSet): string {
+  if (name !== undefined) return t().renamedGroup(actor, isolate(name));
+  if (watching === Watching.NOBODY) return t().closedRoom(actor);
+  if (watching !== undefined) return t().openedRoom(actor, watching === Watching.ANYONE, watchersPost === true);
+  if (watchersPost === undefined) return t().updatedGroup(actor);
+  return watchersPost ? t().letWatchersPost(actor) : t().stoppedWatchersPosting(actor);
 }
 
 /** It uses no nicknames, since it has to say whose one is. */

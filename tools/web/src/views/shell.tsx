@@ -19,6 +19,7 @@ import { useAccount } from "./context.ts";
 import { UnknownChat } from "./join.tsx";
 import { NotificationOffer } from "./notification-offer.tsx";
 import { SidePanel } from "./panels/panel.tsx";
+import { UserRoom } from "./room/page.tsx";
 import { startShortcuts } from "./shortcuts.ts";
 import { Sidebar } from "./sidebar/sidebar.tsx";
 
@@ -67,9 +68,10 @@ function ConnectionBanner() {
 
 function OpenConversation() {
   const { conversations, connection, offline } = useAccount();
-  const { conversation: id, panel } = route.value;
+  const { conversation: id, panel, room } = route.value;
   // On a narrow screen, opening a hit closes the search panel. The query is still there when the user returns.
   const query = useMemo(() => signal(""), [id]);
+  if (room) return <UserRoom key={room} id={room} />;
   if (id === undefined) {
     return (
       <div class="pane welcome">

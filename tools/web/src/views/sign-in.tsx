@@ -21,9 +21,10 @@ export interface EndedSession {
 interface SignInProps {
   ended?: EndedSession;
   onTokens: (tokens: proto.Tokens) => Promise<void>;
+  onBackToRoom?: () => void;
 }
 
-export function SignIn({ ended, onTokens }: SignInProps) {
+export function SignIn({ ended, onTokens, onBackToRoom }: SignInProps) {
   const registering = useSignal(false);
   // The server does not announce that it needs an invite code, so the field appears after its first refusal.
   const needsInvite = useSignal(false);
@@ -78,6 +79,11 @@ export function SignIn({ ended, onTokens }: SignInProps) {
         />
         {registering.value && needsInvite.value && <Field label={t().inviteCode} name="invite" required />}
       </Form>
+      {onBackToRoom && (
+        <button class="button" onClick={onBackToRoom}>
+          {t().backToRoom}
+        </button>
+      )}
       <LanguageChoice />
     </main>
   );

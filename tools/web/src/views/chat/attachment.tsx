@@ -13,13 +13,13 @@ import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { AudioPlayer } from "./audio.tsx";
 import { Picture, PicturePlaceholder } from "./picture.tsx";
-import type { ChatState } from "./state.ts";
 import { VideoPlayer } from "./video.tsx";
 
 interface Props {
-  chat: ChatState;
   message: Content;
   origin?: Origin;
+  /** Shows a picture at its full size. */
+  onOpen: (picture: Attached) => void;
 }
 
 export function Attachments(props: Props) {
@@ -34,9 +34,9 @@ export function Attachments(props: Props) {
 }
 
 function Attachment({
-  chat,
   message: { kind },
   origin,
+  onOpen,
   file,
   description,
 }: Props & { file: Attached; description?: Description }) {
@@ -49,7 +49,7 @@ function Attachment({
     const Player = findPlayer(info) === "audio" ? AudioPlayer : VideoPlayer;
     return <Player {...{ file, info, description, origin, onUndecodable }} />;
   }
-  if (isImage && (!info || isPicture(info))) return <Picture {...{ chat, file, origin, onUndecodable }} />;
+  if (isImage && (!info || isPicture(info))) return <Picture {...{ file, origin, onOpen, onUndecodable }} />;
   return <FileCard id={file.id} />;
 }
 

@@ -130,7 +130,7 @@ function Subject({ chat }: { chat: ChatState }) {
   );
 }
 
-function fitHeight(field: HTMLTextAreaElement): void {
+export function fitHeight(field: HTMLTextAreaElement): void {
   // The parent keeps its height during the measurement, or the timeline above it would grow and lose its position.
   const parent = field.parentElement!;
   parent.style.height = `${parent.offsetHeight}px`;

@@ -5,14 +5,17 @@ import { fromBinary, Kind, proto, threadOf } from "skein-client";
 import { readText, type Content } from "skein-client/view";
 import { t } from "../../i18n/index.ts";
 import { parseObject } from "../../model/json.ts";
+import type { Attached } from "../../model/media.ts";
 import type { Origin } from "../../model/saved-pictures.ts";
 import { showMessage, showThread } from "../../route.ts";
+import { openDialog } from "../../ui/dialog.tsx";
 import { RichText } from "../../ui/text.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, summarize } from "../describe.ts";
 import { Attachments } from "./attachment.tsx";
 import type { ChatState } from "./state.ts";
 import { useMessage } from "./use-message.ts";
+import { ChatPictures } from "./viewer.tsx";
 
 interface Props {
   chat: ChatState;
@@ -58,9 +61,10 @@ function Body({ chat, message, sender, origin }: Props) {
   const media = message.extras?.media ?? [];
   const mentions = (message.extras?.mentions ?? []).flatMap((user) => people.profile(user)?.name ?? []);
   const isLocation = message.kind === Kind.Location;
+  const open = (file: Attached) => openDialog(<ChatPictures chat={chat} first={{ ...file, origin }} />);
   return (
     <>
-      {media.length > 0 && <Attachments chat={chat} message={message} origin={origin} />}
+      {media.length > 0 && <Attachments message={message} origin={origin} onOpen={open} />}
       {isLocation && <Location content={message.content} />}
       {text && <RichText text={text} mentions={mentions} isMarkdown={people.isBot(sender)} />}
       {!text && media.length === 0 && !isLocation && <p class="text muted">{t().unsupportedMessage}</p>}

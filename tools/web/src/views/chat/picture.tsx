@@ -7,12 +7,9 @@ import { t } from "../../i18n/index.ts";
 import type { Attached } from "../../model/media.ts";
 import type { Origin } from "../../model/saved-pictures.ts";
 import type { Shape } from "../../model/thumbnails.ts";
-import { openDialog } from "../../ui/dialog.tsx";
 import { Spinner } from "../../ui/layout.tsx";
 import { usePicture } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
-import type { ChatState } from "./state.ts";
-import { PictureViewer } from "./viewer.tsx";
 
 const WIDTH_PX_MAX = 304;
 const HEIGHT_PX_MAX = 384;
@@ -22,18 +19,18 @@ const SIDE_PX_MIN = 48;
 const ASSUMED_SHAPE = { width: 900, height: 600 };
 
 interface PictureProps {
-  chat: ChatState;
   file: Attached;
   origin?: Origin;
+  onOpen: (picture: Attached) => void;
   onUndecodable: () => void;
 }
 
-export function Picture({ chat, file, origin, onUndecodable }: PictureProps) {
+export function Picture({ file, origin, onOpen, onUndecodable }: PictureProps) {
   const name = useAccount().media.info(file.id)?.name || t().photo;
   const { ref, near, url, failed } = useNearbyPicture<HTMLButtonElement>(file.thumbnail ?? file, origin);
   const loadedShape = useSignal<Shape>();
   const shape = file.thumbnail ?? loadedShape.value;
-  const open = () => openDialog(<PictureViewer chat={chat} first={{ ...file, origin }} />);
+  const open = () => onOpen(file);
   return (
     <button ref={ref} class="picture" style={fitFrame(shape)} aria-label={url ? undefined : name} onClick={open}>
       {url ? (

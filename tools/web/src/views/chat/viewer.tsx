@@ -1,9 +1,9 @@
-// The picture viewer, which steps through the pictures in the loaded part of the timeline.
+// The picture viewer, which steps through the pictures in the loaded part of a timeline or a room.
 
-import { useSignal } from "@preact/signals";
+import { useSignal, type Signal } from "@preact/signals";
 import { ChevronLeft, ChevronRight, Download } from "lucide-preact";
 import { useEffect, useLayoutEffect } from "preact/hooks";
-import { Kind } from "skein-client";
+import { Kind, type proto } from "skein-client";
 import { t } from "../../i18n/index.ts";
 import { isPicture, type Attached, type Media } from "../../model/media.ts";
 import type { Origin } from "../../model/saved-pictures.ts";
@@ -16,18 +16,29 @@ import { useAccount } from "../context.ts";
 import type { ChatState } from "./state.ts";
 import { useMessage } from "./use-message.ts";
 
-type Shown = Attached & { origin?: Origin };
+export type Shown = Attached & { origin?: Origin };
 
-export function PictureViewer({ chat, first }: { chat: ChatState; first: Shown }) {
-  const { media } = useAccount();
+interface ViewerProps {
+  shown: Signal<Shown>;
+  messages: proto.Record[];
+  /** Whether the shown picture's message is gone, which closes the viewer. */
+  removed?: boolean;
+}
+
+export function ChatPictures({ chat, first }: { chat: ChatState; first: Shown }) {
   const shown = useSignal(first);
+  const removed = useMessage(chat, shown.value.origin?.seqId)?.removed;
+  return <PictureViewer shown={shown} messages={chat.timeline.slice.value?.rows ?? []} removed={removed} />;
+}
+
+export function PictureViewer({ shown, messages, removed }: ViewerProps) {
+  const { media } = useAccount();
   const { id, origin } = shown.value;
   const name = media.info(id)?.name || t().photo;
-  const pictures = listPictures(media, chat);
+  const pictures = listPictures(media, messages);
   const index = pictures.findIndex((one) => one.id === id && one.origin?.seqId === origin?.seqId);
   const [previous, next] = index < 0 ? [] : [pictures[index - 1], pictures[index + 1]];
   const show = (picture?: Shown) => picture && (shown.value = picture);
-  const removed = useMessage(chat, origin?.seqId)?.removed;
   useEffect(() => void (removed && closeDialog()), [removed]);
   useLayoutEffect(() => {
     // The focus may be nowhere, once the button that had it is disabled.
@@ -70,9 +81,9 @@ function FullImage({ picture: { id, thumbnail } }: { picture: Shown }) {
   );
 }
 
-function listPictures(media: Media, chat: ChatState): Shown[] {
-  const messages = chat.timeline.slice.value?.rows.filter((row) => row.kind === Kind.Image) ?? [];
+function listPictures(media: Media, messages: proto.Record[]): Shown[] {
   return messages
+    .filter((message) => message.kind === Kind.Image)
     .flatMap((origin) => (media.listAttached(origin.extras?.media ?? []) ?? []).map((file) => ({ ...file, origin })))
     .filter(({ id }) => {
       const info = media.info(id);

@@ -20,6 +20,7 @@ import { BansButton } from "./bans.tsx";
 import { JoiningSettings, JoinRequests } from "./joining.tsx";
 import { Members } from "./members.tsx";
 import { RemoveContentButton } from "./removal.tsx";
+import { WatchingSettings } from "./watching.tsx";
 
 /** The latest time that the server stores for the end of a mute. */
 const FOREVER_MS = BigInt(Number.MAX_SAFE_INTEGER);
@@ -76,6 +77,7 @@ function GroupDetails({ row }: Props) {
       )}
       {canManage(group) && <JoinRequests row={row} users={group?.requests ?? []} />}
       {canManage(group) && <GroupEditing row={row} />}
+      {canManage(group) && <WatchingSettings row={row} />}
       <ConversationSwitches row={row} />
       {row.active && <Members row={row} />}
       {row.active && <GroupExits row={row} />}

@@ -31,7 +31,9 @@ export function JoiningSettings({ row: { conversation }, joining }: { row: proto
         <RowButton
           icon={Link}
           label={t().groupAddress}
-          onClick={() => openDialog(<AddressDialog address={address} />)}
+          onClick={() =>
+            openDialog(<AddressDialog title={t().groupAddress} text={t().groupAddressText} address={address} />)
+          }
         />
       )}
     </>
@@ -67,16 +69,16 @@ export function JoinRequests({ row: { conversation }, users }: { row: proto.Conv
   );
 }
 
-function AddressDialog({ address }: { address: string }) {
+export function AddressDialog({ title, text, address }: { title: string; text: string; address: string }) {
   const copy = () => reportFailure(navigator.clipboard.writeText(address).then(() => showToast(t().copied)));
   return (
-    <Dialog title={t().groupAddress}>
+    <Dialog title={title}>
       <div class="form">
-        <p>{t().groupAddressText}</p>
+        <p>{text}</p>
         <input
           class="input"
           readOnly
-          aria-label={t().groupAddress}
+          aria-label={title}
           value={address}
           onFocus={(event) => event.currentTarget.select()}
         />
