@@ -66,7 +66,7 @@ function tappedLink() {
   return { link, openSocket, listSent };
 }
 
-test("a guest follows names, edits, reactions, recalls, settings and expiry, until the room closes", async (context) => {
+test("a guest follows names, edits, reactions, recalls, settings and expiry, to the close", async (context) => {
   const { owner, conversation } = await createRoom();
   await owner.call("profile.set", { nickname: "Host" });
   const { seqId } = await owner.send(conversation, "first");
@@ -124,6 +124,7 @@ test("a watcher posts texts and files, gets refusals, and has nothing in the sto
 
 test("a member's post reaches their own store too", async () => {
   const { owner, conversation } = await createRoom();
+  await eventually(async () => (await owner.conversation(conversation)) !== undefined);
   await owner.openRoom(conversation).post("from the host");
   await eventually(async () => (await owner.search("from the host")).length === 1);
 });
@@ -229,6 +230,17 @@ test("a server that refuses guests, skips, limits senders and is restored", asyn
   await restore();
   await owner.send(conversation, "after the restore");
   await shows(own, "after the restore");
+});
+
+test("a guest goes on after the server has drained and restarted", async (context) => {
+  const { owner, conversation } = await createRoom();
+  await owner.send(conversation, "before");
+  const room = openGuest(context).openRoom(conversation);
+  await shows(room, "before");
+  await node.kill("SIGTERM");
+  await node.start();
+  await owner.send(conversation, "after");
+  await shows(room, "before", "after");
 });
 
 test("a server without rooms is refused clearly", async () => {

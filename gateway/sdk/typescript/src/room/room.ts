@@ -15,8 +15,8 @@ export interface Room {
   /** Adds a listener, and returns a function that removes it. */
   on<E extends keyof RoomEvents>(event: E, listener: (value: RoomEvents[E]) => void): () => void;
   /**
-   * Sends a message, and resolves with its record. It is sent again under the same id until the server stores or refuses
-   * it, or the room ends. A guest gets `unauthenticated`.
+   * Sends a message, and resolves with its record. It is sent again under the same id until the server stores or
+   * refuses it, or the room ends. A guest gets `unauthenticated`.
    */
   post(message: NewMessage): Promise<proto.Record>;
   /** Stops watching, and fails the posts that wait. One that is already on its way may still arrive. */
@@ -55,7 +55,7 @@ export interface RoomSettings {
 export interface RoomMessage {
   /** With its edits and reactions. A recalled message stays, with `removed`. */
   readonly record: proto.Record;
-  /** The nickname, or else the account name. Empty for the system, a deleted account, and a name that was unreadable. */
+  /** The nickname, or else the account name. Empty for the system, a deleted account, and an unreadable name. */
   readonly senderName: string;
   /** Whether the sender is the group's owner or one of its admins. */
   readonly admin: boolean;

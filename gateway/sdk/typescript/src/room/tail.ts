@@ -1,7 +1,7 @@
 // The newest messages of a room and its settings, without I/O.
 //
-// Invariants: `messages` is in `seqId` order, and is replaced instead of changed. When a message is recalled or expires,
-// the replies to it lose their quote of its text.
+// Invariants: `messages` is in `seqId` order, and is replaced instead of changed. When a message is recalled or
+// expires, the replies to it lose their quote of its text.
 
 import type * as proto from "../generated/client_pb.js";
 import { isMessage, targetOf } from "../records.js";

@@ -182,7 +182,7 @@ function Quote({ quoted }: { quoted?: RoomMessage }) {
   );
 }
 
-/** The files have no origin, so the device keeps none of them, and a recording plays only while its message is shown. */
+/** The files have no origin, so the device keeps none. A recording plays only while its message is shown. */
 function Files({ state, record }: Props & { record: proto.Record }) {
   const { playback } = useAccount();
   const isPlaying = () => record.extras?.media.includes(playback.track.peek()?.media ?? 0n);

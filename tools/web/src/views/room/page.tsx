@@ -50,7 +50,7 @@ export function GuestRoom({ id, onSignIn }: { id: string; onSignIn: () => void }
     return { room: guest.openRoom(fromHex(id)), guest };
   });
   const signIn = (
-    <button class="button small primary" onClick={onSignIn}>
+    <button class="button primary" onClick={onSignIn}>
       {t().signIn}
     </button>
   );
@@ -66,7 +66,7 @@ export function GuestRoom({ id, onSignIn }: { id: string; onSignIn: () => void }
         )}
       </div>
       <div class="panes">
-        <RoomPane watched={watched} after={signIn} isGuest>
+        <RoomPane watched={watched} signIn={signIn}>
           <ClosedComposer text={t().watchingAsGuest} />
         </RoomPane>
       </div>
@@ -76,7 +76,8 @@ export function GuestRoom({ id, onSignIn }: { id: string; onSignIn: () => void }
 
 interface PaneProps {
   watched: Watched;
-  isGuest?: boolean;
+  /** A guest's button. */
+  signIn?: ComponentChildren;
   /** The buttons on either side of the title. */
   before?: ComponentChildren;
   after?: ComponentChildren;
@@ -84,7 +85,7 @@ interface PaneProps {
   children: ComponentChildren;
 }
 
-function RoomPane({ watched: { state, retry }, isGuest = false, before, after, children }: PaneProps) {
+function RoomPane({ watched: { state, retry }, signIn, before, after, children }: PaneProps) {
   const { status, settings } = state.value;
   const subtitle = [describeStatus(status), settings?.description].filter(Boolean).join(" · ");
   return (
@@ -98,9 +99,11 @@ function RoomPane({ watched: { state, retry }, isGuest = false, before, after, c
           {subtitle && <p class="truncate muted">{subtitle}</p>}
         </div>
         {after}
+        {status.state !== "ended" && signIn}
       </div>
       {status.state === "ended" ? (
-        <EmptyState icon={MessageCircleOff} {...explainEnd(status.error, isGuest, settings !== undefined)}>
+        <EmptyState icon={MessageCircleOff} {...explainEnd(status.error, signIn !== undefined, settings !== undefined)}>
+          {signIn}
           <button class="button" onClick={retry}>
             {t().retry}
           </button>
