@@ -11,6 +11,7 @@
 //! | [`Progress`] | A session's position, to persist across restarts |
 //! | [`TokenSource`] | Supplies a session with fresh access tokens. [`RefreshingTokens`] does so for a signed-in user |
 //! | [`StreamWriter`] | Writes a bot's message piece by piece. Readers get [`Event::Stream`] |
+//! | [`Room`] | Watches a group without joining it, as a user or a guest |
 //! | [`Transfers`] | Uploads and downloads media over HTTP |
 //! | [`ipconf`] | Finds a gateway, if the server is given as a URL |
 //! | [`Inbox`], [`Outbox`] | A session's receive and send logic without I/O, for building other drivers |
@@ -80,6 +81,7 @@ mod convert;
 mod error;
 mod private_file;
 mod request;
+mod room;
 mod session;
 #[cfg(feature = "sqlite")]
 pub mod store;
@@ -107,6 +109,7 @@ pub use request::{ContentPlace, Report, ReportDetails, ReportList, ReportQuery, 
 pub use request::{ExportFile, ExportShard, Exported, IMPORT_BYTES_MAX, ImportLook, ImportPlace, LogFormat};
 pub use request::{SearchHit, SearchPage, SearchQuery};
 pub use request::{ShardSplit, SplitAction};
+pub use room::{Room, RoomBatch, RoomMessage, RoomSender, RoomSettings, RoomTimeline};
 pub use session::{
     Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionControl,
     SessionOptions, SessionSender, Settled, StillBehind, Ticket, TokenSource,
@@ -133,7 +136,7 @@ pub use skein_model::{
     PresenceStatus, Quote, ReactionCount, Retention, SignedRequest, Standing, Upload, WantedContacts, WhoMayWrite,
     WhoSees,
 };
-pub use skein_model::{ContentField, DeviceClass, ReportKind, ReportReason, ReportStatus};
+pub use skein_model::{ContentField, DeviceClass, ReportKind, ReportReason, ReportStatus, RoomSet, Watching};
 pub use skein_protocol as protocol;
 
 /// Exists only so that the README's example is compiled as a doctest.

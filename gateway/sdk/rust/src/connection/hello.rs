@@ -83,9 +83,10 @@ impl Connection {
     /// Like [`Connection::hello`], and asks for optional protocol features, which [`skein_protocol::capability`] lists.
     /// A server ignores those that it does not know.
     pub async fn hello_with_capabilities(&self, greeting: Greeting, capabilities: &[&str]) -> Result<Welcome, Error> {
+        let capabilities = capabilities.iter().chain(&[capability::THREADS, capability::ROOMS]);
         let body = proto::Hello {
             version: u32::from(frame::VERSION),
-            capabilities: capabilities.iter().chain(&[capability::THREADS]).map(|name| name.to_string()).collect(),
+            capabilities: capabilities.map(|name| name.to_string()).collect(),
             token: greeting.token,
             device: greeting.device,
             cursor: greeting.cursor,

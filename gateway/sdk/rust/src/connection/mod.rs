@@ -33,11 +33,15 @@ mod hello;
 pub mod ipconf;
 mod liveness;
 mod push;
+mod watches;
 mod websocket;
 
 pub(crate) use dial::Dialer;
 pub use hello::{Greeting, WebPush, Welcome};
+pub(crate) use push::decode_body;
 pub use push::{Push, Pushes};
+use watches::Watches;
+pub(crate) use watches::{WatchFrame, WatchReader};
 
 /// Size of each socket read.
 const SOCKET_READ_BYTES: usize = 64 << 10;
@@ -107,8 +111,12 @@ struct ConnectionState {
     last_arrival: Mutex<Instant>,
     web_push: Mutex<Option<WebPush>>,
     session_over: Mutex<Option<SessionOver>>,
-    /// Set if the reply to `hello` has not listed the capability.
+    /// Each is set if the reply to `hello` has not listed the capability.
     lacks_threads: AtomicBool,
+    lacks_rooms: AtomicBool,
+    history_id: Mutex<Bytes>,
+    /// Locked before `outbound`, so that a watch's requests leave in the order of its changes.
+    watches: Mutex<Watches>,
 }
 
 #[derive(Default)]
@@ -198,6 +206,9 @@ impl Connection {
             web_push: Mutex::default(),
             session_over: Mutex::default(),
             lacks_threads: AtomicBool::new(false),
+            lacks_rooms: AtomicBool::new(false),
+            history_id: Mutex::default(),
+            watches: Mutex::default(),
         });
         let (sender, receiver) = mpsc::channel(options.pushes_max.max(1));
         let (read_half, write_half) = tokio::io::split(stream);
@@ -273,6 +284,15 @@ impl Connection {
         self.handle.shared.lacks_threads.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn lacks_rooms(&self) -> bool {
+        self.handle.shared.lacks_rooms.load(Ordering::Relaxed)
+    }
+
+    /// The history id from the server's `hello` reply.
+    pub(crate) fn history_id(&self) -> Bytes {
+        self.handle.shared.history_id.lock().clone()
+    }
+
     /// Applies the size limits, capabilities and heartbeat interval from the server's `hello` reply.
     fn apply_limits(&self, hello: &proto::HelloReply) {
         let shared = &self.handle.shared;
@@ -280,8 +300,11 @@ impl Connection {
             shared.frame_bytes_max.store(hello.frame_bytes_max as usize, Ordering::Relaxed);
         }
         shared.text_bytes_max.store(hello.text_bytes_max as usize, Ordering::Relaxed);
-        let has_threads = hello.capabilities.iter().any(|name| name == capability::THREADS);
-        shared.lacks_threads.store(!has_threads, Ordering::Relaxed);
+        let lacks = |wanted: &str| !hello.capabilities.iter().any(|name| name == wanted);
+        shared.lacks_threads.store(lacks(capability::THREADS), Ordering::Relaxed);
+        shared.lacks_rooms.store(lacks(capability::ROOMS), Ordering::Relaxed);
+        // A copy does not hold on to the socket's read buffer.
+        *shared.history_id.lock() = Bytes::copy_from_slice(&hello.history);
         shared.heartbeat_ms.store(hello.heartbeat_ms, Ordering::Relaxed);
         shared.wake_writer.notify_one();
     }
@@ -301,7 +324,7 @@ pub struct Reply<T> {
 impl<T: Message + Default> Reply<T> {
     /// Awaits the response.
     pub async fn wait(self) -> Result<T, Error> {
-        push::decode_body(self.wait_for_raw_body().await?)
+        decode_body(self.wait_for_raw_body().await?)
     }
 }
 
@@ -348,9 +371,15 @@ impl ConnectionState {
 
     /// Queues a keepalive request whose response is ignored.
     fn enqueue_ping(&self) {
+        self.enqueue_without_waiter(Operation::Ping, &proto::Ping { echo: 0 });
+    }
+
+    /// Queues a request for which no caller waits, and returns its id. It does not wake the writer.
+    fn enqueue_without_waiter(&self, operation: Operation, body: &impl Message) -> u32 {
         let mut outbound = self.outbound.lock();
         let id = self.calls.lock().next_request_id();
-        frame::encode(&mut outbound, 0, Operation::Ping.number(), id, &proto::Ping { echo: 0 });
+        frame::encode(&mut outbound, 0, operation.number(), id, body);
+        id
     }
 
     /// Closes the connection. If it is closed more than once, the first reason is kept.
@@ -483,9 +512,11 @@ async fn handle_frame(
         return Err(Error::Protocol("the server sent a request frame".into()));
     }
     let waiting = shared.calls.lock().take_waiter(frame.header.request_id);
-    // No caller is waiting for the response to a ping or to an abandoned request.
-    if let Some(waiting) = waiting {
-        let _ = waiting.send(response_body_or_error(shared, frame));
+    let (id, answer) = (frame.header.request_id, response_body_or_error(shared, frame));
+    // No caller is waiting for the response to a ping, a watch or an abandoned request.
+    match waiting {
+        Some(waiting) => drop(waiting.send(answer)),
+        None => shared.watches.lock().answered(id, answer),
     }
     Ok(())
 }
@@ -494,7 +525,7 @@ fn response_body_or_error(shared: &ConnectionState, frame: Frame) -> Result<Byte
     if frame.header.flags & frame::FLAG_ERROR == 0 {
         return Ok(frame.body);
     }
-    let error: proto::Error = push::decode_body(frame.body)?;
+    let error: proto::Error = decode_body(frame.body)?;
     if let Some(details) = SessionOver::of(&error) {
         *shared.session_over.lock() = Some(details);
     }
@@ -506,6 +537,9 @@ async fn handle_push(
     frame: Frame,
     pushes: &mpsc::Sender<(Push, ThreadRoots)>,
 ) -> Result<(), Error> {
+    if frame.header.operation == Operation::Watched.number() {
+        return shared.watches.lock().pushed(frame.body);
+    }
     let mut roots = ThreadRoots::default();
     let Some(push) = push::decode_push(frame, &mut roots)? else { return Ok(()) };
     if let Push::Closing(refusal) = &push {

@@ -150,7 +150,7 @@ pub(super) fn decode_push(frame: Frame, roots: &mut ThreadRoots) -> Result<Optio
 }
 
 /// Decodes a frame body.
-pub(super) fn decode_body<T: Message + Default>(body: Bytes) -> Result<T, Error> {
+pub(crate) fn decode_body<T: Message + Default>(body: Bytes) -> Result<T, Error> {
     T::decode(body).map_err(|error| Error::Protocol(error.to_string()))
 }
 

@@ -454,11 +454,14 @@ impl Connection {
 
     /// Fetches a group's details.
     pub async fn group(&self, group: ConversationId) -> Result<GroupInfo, Error> {
-        let body = proto::GetGroup { conversation: conversation_id_to_wire(group) };
-        self.call::<proto::GroupInfo>(Operation::GetGroup, &body).await?.try_into()
+        self.fetch_group(group).await?.try_into()
     }
 
-    async fn request_group_change(&self, operation: Operation, body: &impl Message) -> Result<Group, Error> {
+    pub(super) async fn fetch_group(&self, group: ConversationId) -> Result<proto::GroupInfo, Error> {
+        self.call(Operation::GetGroup, &proto::GetGroup { conversation: conversation_id_to_wire(group) }).await
+    }
+
+    pub(super) async fn request_group_change(&self, operation: Operation, body: &impl Message) -> Result<Group, Error> {
         self.call::<proto::GroupReply>(operation, body).await?.try_into()
     }
 }

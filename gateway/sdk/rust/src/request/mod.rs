@@ -25,6 +25,7 @@ mod placement;
 mod presence;
 mod profile;
 mod push;
+mod room;
 mod search;
 mod session;
 mod settings;

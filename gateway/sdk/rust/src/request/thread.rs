@@ -50,7 +50,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
     use super::*;
-    use crate::{Greeting, MessageClock, Options};
+    use crate::{Greeting, MessageClock, Options, RoomSet};
 
     /// Answers as a server that knows no threads: it stores every message, and leaves its other replies empty.
     async fn serve_without_threads(mut stream: DuplexStream) {
@@ -87,5 +87,15 @@ mod tests {
 
         let query = HistoryQuery { conversation, from: SeqId(0), to: SeqId(0), limit: 0, newest_first: true };
         assert_eq!(connection.thread(SeqId(1), query).await, Err(threads_unsupported().into()));
+    }
+
+    #[tokio::test]
+    async fn an_older_server_is_not_asked_to_open_a_room() {
+        let (ours, theirs) = tokio::io::duplex(4096);
+        tokio::spawn(serve_without_threads(theirs));
+        let (connection, _) = Connection::over(ours, &Options::default());
+        let clock = connection.hello(Greeting::default()).await.unwrap().clock;
+        let refused = connection.set_room(ConversationId::group(1), RoomSet::new(None, Some(true)), clock.id()).await;
+        assert_eq!(refused.unwrap_err().to_string(), "not_allowed: this server does not support rooms");
     }
 }

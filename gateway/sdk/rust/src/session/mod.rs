@@ -167,7 +167,6 @@ pub struct Session {
     buffered: VecDeque<Event>,
     /// The roots of the replies in the latest group of events.
     roots: ThreadRoots,
-    end: watch::Receiver<Option<(Error, Option<SessionOver>)>>,
     task: AbortHandle,
 }
 
@@ -177,7 +176,11 @@ pub struct SessionSender {
     commands: mpsc::Sender<Vec<(Outgoing, Submission)>>,
     current: watch::Receiver<Option<CurrentConnection>>,
     unreadable: watch::Receiver<UnreadableHeads>,
+    end: watch::Receiver<Option<SessionEnd>>,
 }
+
+/// The reason for which a session has ended.
+type SessionEnd = (Error, Option<SessionOver>);
 
 /// The conversations whose missed records the server fails to return, each with its newest seq_id.
 type UnreadableHeads = BTreeMap<ConversationId, SeqId>;
@@ -186,6 +189,8 @@ type UnreadableHeads = BTreeMap<ConversationId, SeqId>;
 struct Submission {
     /// The root of the message's thread, or 0.
     root: SeqId,
+    /// Whether the message is posted to a room, of which the user need not be a member.
+    is_for_room: bool,
     outcome: oneshot::Sender<SendOutcome>,
 }
 
@@ -268,7 +273,7 @@ impl Session {
                 self.roots = roots;
                 Ok(group)
             }
-            None => Err(self.end_reason().await),
+            None => Err(self.sender.end_reason().await),
         }
     }
 
@@ -298,13 +303,7 @@ impl Session {
 
     /// The details of the `session_over` with which the session has ended, if it has.
     pub fn session_over(&self) -> Option<SessionOver> {
-        self.end.borrow().as_ref().and_then(|(_, details)| details.clone())
-    }
-
-    async fn end_reason(&mut self) -> Error {
-        let ended = self.end.wait_for(Option::is_some).await;
-        let reason = ended.ok().and_then(|end| end.clone()).map(|(reason, _)| reason);
-        reason.unwrap_or_else(|| Error::Closed { reason: "the session ended".into() })
+        self.sender.end.borrow().as_ref().and_then(|(_, details)| details.clone())
     }
 }
 
@@ -314,6 +313,7 @@ struct PreparedSession {
     sender: SessionSender,
     control: SessionControl,
     events: mpsc::Receiver<EventGroup>,
+    end: watch::Sender<Option<SessionEnd>>,
 }
 
 impl PreparedSession {
@@ -330,14 +330,19 @@ impl PreparedSession {
         let (unreadable, unreadable_receiver) = watch::channel(UnreadableHeads::new());
         let channels = DriverChannels { commands: command_queue, events: event_queue, current, unreadable, observer };
         let driver = Driver::new(server, options, tokens, channels, control.clone());
-        let sender = SessionSender { commands, current: current_receiver, unreadable: unreadable_receiver };
-        PreparedSession { driver, sender, control, events }
+        let end = watch::Sender::new(None);
+        let sender = SessionSender {
+            commands,
+            current: current_receiver,
+            unreadable: unreadable_receiver,
+            end: end.subscribe(),
+        };
+        PreparedSession { driver, sender, control, events, end }
     }
 
     /// Starts the task, which makes the first connection unless that is given.
     fn spawn(self, first: Option<EstablishedConnection>) -> Session {
-        let PreparedSession { mut driver, sender, control, events } = self;
-        let (end, end_receiver) = watch::channel(None);
+        let PreparedSession { mut driver, sender, control, events, end } = self;
         let task = tokio::spawn(async move {
             let error = driver.run(first).await;
             // Publish the error before the driver is dropped, so that the reason is available when pending `Ticket`s
@@ -350,7 +355,6 @@ impl PreparedSession {
             events,
             buffered: VecDeque::new(),
             roots: ThreadRoots::default(),
-            end: end_receiver,
             task: task.abort_handle(),
         }
     }
@@ -376,11 +380,21 @@ impl SessionSender {
 
     /// Like [`SessionSender::send_all`], with the root of each message's thread, or 0.
     pub async fn send_all_in_threads(&self, messages: Vec<(Outgoing, SeqId)>) -> Result<Vec<Ticket>, Error> {
+        self.submit(messages, false).await
+    }
+
+    /// Like [`SessionSender::send_in_thread`], but the message gives the inbox no conversation.
+    pub(crate) async fn post_to_room(&self, message: Outgoing, root: SeqId) -> Result<Ticket, Error> {
+        let mut tickets = self.submit(vec![(message, root)], true).await?;
+        tickets.pop().ok_or_else(|| Error::Closed { reason: "the session ended".into() })
+    }
+
+    async fn submit(&self, messages: Vec<(Outgoing, SeqId)>, is_for_room: bool) -> Result<Vec<Ticket>, Error> {
         let mut tickets = Vec::with_capacity(messages.len());
         let mut owned = Vec::with_capacity(messages.len());
         for (message, root) in messages {
             let (outcome, ticket) = oneshot::channel();
-            owned.push((message, Submission { root, outcome }));
+            owned.push((message, Submission { root, is_for_room, outcome }));
             tickets.push(Ticket(ticket));
         }
         let gone = |_| Error::Closed { reason: "the session ended".into() };
@@ -423,6 +437,22 @@ impl SessionSender {
     /// The clock for generating message ids.
     pub fn clock(&self) -> MessageClock {
         self.current.borrow().as_ref().map_or_else(MessageClock::default, |current| current.clock)
+    }
+
+    /// Waits for a connection that has not closed. An error is the reason for which the session has ended.
+    pub(crate) async fn wait_for_open_connection(&self) -> Result<Connection, Error> {
+        let is_open =
+            |current: &Option<CurrentConnection>| current.as_ref().is_some_and(|it| !it.connection.is_closed());
+        let open = self.current.clone().wait_for(is_open).await.ok().and_then(|current| current.clone());
+        match open {
+            Some(current) => Ok(current.connection),
+            None => Err(self.end_reason().await),
+        }
+    }
+
+    async fn end_reason(&self) -> Error {
+        let ended = self.end.clone().wait_for(Option::is_some).await.ok().and_then(|end| end.clone());
+        ended.map_or_else(|| Error::Closed { reason: "the session ended".into() }, |(reason, _)| reason)
     }
 
     async fn wait_until_connected(&self) -> Result<CurrentConnection, Error> {

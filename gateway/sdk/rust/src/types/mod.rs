@@ -3,6 +3,7 @@
 //! those requests.
 
 mod account;
+mod change;
 mod conversation;
 mod cursor;
 mod interest;

@@ -13,6 +13,7 @@ mod network;
 #[path = "../../../../tests/it/placement.rs"]
 mod placement;
 mod renewal;
+mod rooms;
 mod search;
 mod sign_out;
 mod store_file;

@@ -115,15 +115,15 @@ async fn a_token_source_that_never_answers_is_given_up_and_asked_again() {
 }
 
 /// A proxy that ends each connection once the server has sent a number of bytes on it.
-struct BreakingLink {
-    address: String,
+pub struct BreakingLink {
+    pub address: String,
     carried_bytes: Arc<AtomicU64>,
     task: JoinHandle<()>,
 }
 
 impl BreakingLink {
     /// `budget` takes the number of earlier connections, and returns the number of bytes that the next one carries.
-    async fn start(server: &Server, budget: fn(usize) -> u64) -> BreakingLink {
+    pub async fn start(server: &Server, budget: fn(usize) -> u64) -> BreakingLink {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let (address, target) = (listener.local_addr().unwrap().to_string(), server.address.clone());
         let carried_bytes = Arc::new(AtomicU64::new(0));
@@ -137,7 +137,7 @@ impl BreakingLink {
         BreakingLink { address, carried_bytes, task }
     }
 
-    fn carried_bytes(&self) -> u64 {
+    pub fn carried_bytes(&self) -> u64 {
         self.carried_bytes.load(Ordering::Relaxed)
     }
 }

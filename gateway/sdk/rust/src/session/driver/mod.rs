@@ -355,7 +355,10 @@ impl Driver {
         self.stall.record_outcomes(&outcomes, Instant::now());
         self.report_stall();
         for settled in self.outbox.answered(batch, outcomes, now_ms) {
-            if let (true, Ok(stored)) = (self.options.attach, &settled.outcome) {
+            // The server does not push a member's own message, so the inbox needs it even if a room has posted it.
+            if let (true, Ok(stored)) = (self.options.attach, &settled.outcome)
+                && (!settled.owner.is_for_room || self.inbox.follows(settled.message.conversation, stored.seq_id))
+            {
                 let record = Record::of_own(&settled.message, *stored, welcome.user.id);
                 self.roots.insert(&record, settled.owner.root);
                 self.inbox.sent(record, now_ms, &mut self.out);

@@ -223,6 +223,11 @@ impl Inbox {
             || self.early.iter().any(|record| (record.conversation, record.seq_id) == (conversation, seq))
     }
 
+    /// Whether the server has announced a conversation's records up to the one before `seq`.
+    pub(super) fn follows(&self, conversation: ConversationId, seq: SeqId) -> bool {
+        self.conversations.get(&conversation).is_some_and(|state| seq.0 <= state.head + 1)
+    }
+
     /// Handles records pushed by the server. `step` is the position that the client's sync cursor reaches in their
     /// shard once they are handled.
     pub fn deliver(&mut self, records: Vec<Record>, step: Option<Step>, now_ms: u64, out: &mut Vec<Event>) {

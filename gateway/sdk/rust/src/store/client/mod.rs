@@ -41,6 +41,7 @@ mod names;
 mod receive;
 mod refresh;
 mod remote;
+mod rooms;
 mod send;
 mod sign_out;
 mod updates;

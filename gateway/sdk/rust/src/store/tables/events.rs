@@ -2,9 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use skein_ids::{ConversationId, RecordKind, SeqId};
-use skein_model::{Changes, Extras, ReactionCount};
 
 use super::account::read_repair_id;
 use super::conversation_row::ConversationRow;
@@ -104,9 +102,9 @@ impl Tables<'_> {
     }
 
     fn apply_recall(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
-        if let Some(message) = self.find_message(conversation, seq)? {
-            let (content, extras, changes) = (Bytes::new(), Extras::default(), Changes::default());
-            self.save_message(&Record { removed: true, content, extras, changes, ..message })?;
+        if let Some(mut message) = self.find_message(conversation, seq)? {
+            message.remove_content();
+            self.save_message(&message)?;
             self.count_removal()?;
         }
         self.erase_quotes_of(conversation, seq)
@@ -119,16 +117,10 @@ impl Tables<'_> {
         if record.removed {
             return self.mark_message_stale(record.conversation, message.seq_id);
         }
-        match change {
-            MessageChange::Edited { .. } => {
-                edit_message(&mut message, record);
-                self.erase_recalled_quote(&mut message)?;
-                self.count_removal()?;
-            }
-            MessageChange::Reacted { by_sender, counts, .. } => {
-                let own_change = by_sender.as_ref().filter(|_| record.sender == self.user);
-                message.changes.reactions = mark_own_reactions(counts, &message.changes.reactions, own_change);
-            }
+        message.apply_change(record, self.user);
+        if let MessageChange::Edited { .. } = change {
+            self.erase_recalled_quote(&mut message)?;
+            self.count_removal()?;
         }
         self.save_message(&message)
     }
@@ -172,32 +164,4 @@ impl Tables<'_> {
         self.changed().everything = true;
         self.execute("UPDATE profiles SET read_at = 0", [])
     }
-}
-
-/// Applies an edit to a stored message. Does nothing if the message already has a later edit, as it may if it was
-/// fetched from history.
-fn edit_message(message: &mut Record, edit: &Record) {
-    if edit.sent_at < message.changes.edited_at {
-        return;
-    }
-    let is_applied = edit.sent_at == message.changes.edited_at && edit.content == message.content;
-    message.changes.edits += u32::from(!is_applied);
-    message.changes.edited_at = edit.sent_at;
-    message.content = edit.content.clone();
-    message.extras = edit.extras.clone();
-}
-
-/// Returns `counts` with `is_own` filled in, because a record does not say which reactions are this user's.
-/// `own_change` is the reaction that the user changed, if any, and whether they removed it. Other reactions keep their
-/// `is_own` from `previous`.
-fn mark_own_reactions(
-    counts: &[ReactionCount],
-    previous: &[ReactionCount],
-    own_change: Option<&(String, bool)>,
-) -> Vec<ReactionCount> {
-    let is_own = |text: &str| match own_change {
-        Some((reaction, is_removed)) if reaction == text => !is_removed,
-        _ => previous.iter().any(|count| count.is_own && count.text == text),
-    };
-    counts.iter().map(|count| ReactionCount { is_own: is_own(&count.text), ..count.clone() }).collect()
 }

@@ -1,0 +1,54 @@
+//! Applies recalls, edits and reactions to a copy of a message.
+
+use bytes::Bytes;
+use skein_ids::UserId;
+use skein_model::{Changes, Extras, ReactionCount};
+
+use crate::{MessageChange, Record};
+
+impl Record {
+    /// Applies a recall.
+    pub(crate) fn remove_content(&mut self) {
+        self.removed = true;
+        (self.content, self.extras, self.changes) = (Bytes::new(), Extras::default(), Changes::default());
+    }
+
+    /// Applies the edit or the reaction in `record`, for the user `reader`.
+    pub(crate) fn apply_change(&mut self, record: &Record, reader: UserId) {
+        match &record.change {
+            Some(MessageChange::Edited { .. }) => self.apply_edit(record),
+            Some(MessageChange::Reacted { by_sender, counts, .. }) => {
+                let own_change = by_sender.as_ref().filter(|_| record.sender == reader);
+                self.changes.reactions = mark_own_reactions(counts, &self.changes.reactions, own_change);
+            }
+            None => {}
+        }
+    }
+
+    /// Does nothing if the message already has a later edit, as it may if it was fetched from history.
+    fn apply_edit(&mut self, edit: &Record) {
+        if edit.sent_at < self.changes.edited_at {
+            return;
+        }
+        let is_applied = edit.sent_at == self.changes.edited_at && edit.content == self.content;
+        self.changes.edits += u32::from(!is_applied);
+        self.changes.edited_at = edit.sent_at;
+        self.content = edit.content.clone();
+        self.extras = edit.extras.clone();
+    }
+}
+
+/// Returns `counts` with `is_own` filled in, because a record does not say which reactions are this user's.
+/// `own_change` is the reaction that the user changed, if any, and whether they removed it. Other reactions keep their
+/// `is_own` from `previous`.
+fn mark_own_reactions(
+    counts: &[ReactionCount],
+    previous: &[ReactionCount],
+    own_change: Option<&(String, bool)>,
+) -> Vec<ReactionCount> {
+    let is_own = |text: &str| match own_change {
+        Some((reaction, is_removed)) if reaction == text => !is_removed,
+        _ => previous.iter().any(|count| count.is_own && count.text == text),
+    };
+    counts.iter().map(|count| ReactionCount { is_own: is_own(&count.text), ..count.clone() }).collect()
+}
