@@ -31,6 +31,7 @@ mod module_cycles;
 mod plan;
 mod removal;
 mod reports;
+mod rooms;
 mod server;
 mod sessions;
 mod shard_access;

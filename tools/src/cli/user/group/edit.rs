@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
-use gateway::client::{Connection, Group, GroupEdited, GroupInfo, GroupSet, Joining, LinkId};
+use gateway::client::{Connection, Group, GroupEdited, GroupInfo, GroupSet, Joining, LinkId, RoomSet, Watching};
 use logstore::id::{ConversationId, SeqId};
 use serde::Serialize;
 use uuid::Uuid;
@@ -21,7 +21,7 @@ use crate::common::time::log_time;
 pub enum Command {
     /// Change a group's name, description and rules
     #[command(
-        after_help = "Examples:\n  skein group set friends --name \"old friends\" --joining requested\n  skein group set friends --slow-mode 30s"
+        after_help = "Examples:\n  skein group set friends --name \"old friends\" --joining requested\n  skein group set friends --slow-mode 30s\n  skein group set friends --watching anyone --watchers-post true"
     )]
     Set(Set),
     /// Set or clear a group's announcement
@@ -202,6 +202,12 @@ pub struct Set {
     /// Application-defined data; an empty text clears it
     #[arg(long, value_name = "TEXT")]
     extra: Option<String>,
+    /// Who may watch the group without joining it. See `skein group watch`
+    #[arg(long)]
+    watching: Option<WatchingName>,
+    /// Whether signed-in watchers may post
+    #[arg(long, value_name = "BOOL")]
+    watchers_post: Option<bool>,
 }
 
 /// The roles that can be assigned to a group member.
@@ -224,6 +230,27 @@ pub enum JoiningName {
     Open,
 }
 
+/// The audiences of a room.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchingName {
+    /// Only members can read the group
+    Nobody,
+    /// Signed-in users
+    Users,
+    /// Also guests, if the server admits them
+    Anyone,
+}
+
+impl From<WatchingName> for Watching {
+    fn from(name: WatchingName) -> Watching {
+        match name {
+            WatchingName::Nobody => Watching::Nobody,
+            WatchingName::Users => Watching::Users,
+            WatchingName::Anyone => Watching::Anyone,
+        }
+    }
+}
+
 impl From<JoiningName> for Joining {
     fn from(name: JoiningName) -> Joining {
         match name {
@@ -238,7 +265,11 @@ impl From<JoiningName> for Joining {
 pub async fn make(command: Command, signed: &Authenticated) -> Result<Group, Failure> {
     let (connection, request) = (&signed.connection, signed.welcome.clock.id());
     let (group, what) = match command {
-        Command::Set(set) => (set.group.clone(), GroupEdited::Set(set.into())),
+        Command::Set(set) => {
+            let group = find_group(connection, &set.group).await?;
+            let room = RoomSet::new(set.watching.map(Watching::from), set.watchers_post);
+            return Ok(connection.set_group_with_room(group, set.into(), room, request).await?);
+        }
         Command::Announce { group, text } => (group, GroupEdited::Announced(text)),
         Command::Role { group, role, names } => (
             group,
@@ -319,6 +350,8 @@ struct GroupInfoRow {
     /// Minimum time between a member's messages.
     slow_seconds: u32,
     members_pin: bool,
+    watching: &'static str,
+    watchers_post: bool,
     /// Application-defined data.
     extra: String,
     /// The seq_ids of pinned messages.
@@ -335,8 +368,18 @@ struct GroupInfoRow {
 }
 
 impl Row for GroupInfoRow {
-    const COLUMNS: &'static [&'static str] =
-        &["conversation", "name", "owner", "members", "joining", "asking", "announcement", "pinned", "links"];
+    const COLUMNS: &'static [&'static str] = &[
+        "conversation",
+        "name",
+        "owner",
+        "members",
+        "joining",
+        "asking",
+        "announcement",
+        "pinned",
+        "links",
+        "watching",
+    ];
 
     fn cells(&self) -> Vec<String> {
         let pinned: Vec<String> = self.pinned.iter().map(u64::to_string).collect();
@@ -350,18 +393,19 @@ impl Row for GroupInfoRow {
             self.announcement.clone(),
             pinned.join(", "),
             self.links.join(", "),
+            format!("{}{}", self.watching, if self.watchers_post { " (watchers post)" } else { "" }),
         ]
     }
 }
 
 /// Prints a group's settings.
 pub async fn show(connection: &Connection, group: ConversationId, printer: &mut Printer) -> Result<(), Failure> {
-    let info = connection.group(group).await?;
+    let (info, room) = connection.group_with_room(group).await?;
     let mut names = UserNameCache::default();
     let of_muted = info.muted.iter().map(|(user, _)| *user);
     let mentioned = info.pending.iter().map(|pending| pending.user).chain(of_muted).chain([info.owner]);
     names.fetch_ids(connection, mentioned.collect()).await?;
-    printer.one(&group_info_row(group, info, &names))
+    printer.one(&group_info_row(group, info, room, &names))
 }
 
 /// Returns a join policy's name in output.
@@ -373,7 +417,7 @@ pub fn joining_name(joining: Joining) -> &'static str {
     }
 }
 
-fn group_info_row(group: ConversationId, info: GroupInfo, names: &UserNameCache) -> GroupInfoRow {
+fn group_info_row(group: ConversationId, info: GroupInfo, room: RoomSet, names: &UserNameCache) -> GroupInfoRow {
     let pending = |is_invited: bool| {
         let of = info.pending.iter().filter(|pending| pending.invited_by.is_some() == is_invited);
         of.map(|pending| names.of(pending.user)).collect::<Vec<_>>()
@@ -396,6 +440,12 @@ fn group_info_row(group: ConversationId, info: GroupInfo, names: &UserNameCache)
         members_max: set.members_max.unwrap_or_default(),
         slow_seconds: set.slow_seconds.unwrap_or_default(),
         members_pin: set.members_pin.unwrap_or_default(),
+        watching: match room.watching {
+            Some(Watching::Users) => "users",
+            Some(Watching::Anyone) => "anyone",
+            _ => "nobody",
+        },
+        watchers_post: room.watchers_post.unwrap_or_default(),
         extra: set.extra.unwrap_or_default(),
         pinned: info.pins.iter().map(|pin| pin.seq.0).collect(),
         links: info.links.iter().map(link::describe).collect(),

@@ -18,6 +18,7 @@ mod confirm;
 mod content;
 mod edit;
 mod link;
+mod watch;
 
 /// Number of members fetched per request.
 const MEMBERS_PER_PAGE: u32 = 500;
@@ -81,6 +82,15 @@ pub enum Command {
         #[arg(value_name = "ID")]
         group: String,
     },
+    /// Follow a room without joining it, starting with its newest records
+    #[command(after_help = "\
+Examples:
+  skein group watch 80000000000000000000000000000001
+  skein group watch 80000000000000000000000000000001 --guest --limit 100 -o json
+
+Prints records like `skein tail`. If the room is too fast, the number of skipped records goes to stderr.
+The exit code is 3 once the room is closed or you are banned.")]
+    Watch(watch::WatchArgs),
     /// Create and print an invite link; it is shown only once
     #[command(after_help = "Examples:\n  skein group link friends --for 2d --uses 10")]
     Link(link::LinkArgs),
@@ -144,6 +154,9 @@ impl Row for MemberRow {
 
 /// Runs the command.
 pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
+    if let Command::Watch(args) = &command {
+        return watch::run(args, globals, printer).await;
+    }
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
     let (connection, clock) = (&signed.connection, signed.welcome.clock);
@@ -170,6 +183,7 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
         }
         Command::Confirmed(asked) => return confirm::list(asked, &signed, printer).await,
         Command::Link(make) => return link::make(make, &signed, printer).await,
+        Command::Watch(_) => unreachable!("a watch has returned above, because a guest has no identity"),
         Command::Edit(edit) => edit::make(edit, &signed).await?,
         Command::Show { group } => {
             let group = find_group(connection, &group).await?;

@@ -306,6 +306,11 @@ impl RecordRow {
         RecordRow { thread: root.map(|root| root.0), ..self }
     }
 
+    /// Replaces the sender's nickname.
+    pub fn with_nickname(self, nickname: &str) -> RecordRow {
+        RecordRow { nickname: nickname.into(), ..self }
+    }
+
     /// Adds the summary of a root.
     pub fn with_replies(self, summary: Option<ThreadSummary>) -> RecordRow {
         let newest_reply = summary.map(|summary| summary.newest.0);
