@@ -29,6 +29,11 @@ fn the_demo_opens_on_a_lived_in_app_and_its_instructions_work() {
         users["users"].as_array().unwrap().iter().map(|user| user["name"].as_str().unwrap()).collect();
     assert!(names.len() > 24 && names.iter().all(|name| name.parse::<uuid::Uuid>().is_err()), "{names:?}");
 
+    let room = demo.printed_between("/#/room/", "\n");
+    env.run(&["send", "--group", room, "--profile", "bob", "from a watcher"]).done();
+    let watched = env.run(&["group", "watch", room, "--guest", "--limit", "5", "-o", "json"]).done().json();
+    assert_eq!((room.len(), &watched[4]["text"]), (32, &json!("from a watcher")));
+
     let mut shell = unconfigured("/bin/sh");
     shell.args(["-ec", demo.printed_between("In another terminal:\n", "\n\n")]).current_dir("/");
     shell.env("PATH", "").env("XDG_CONFIG_HOME", env.path("another-terminal"));
@@ -67,7 +72,7 @@ fn a_used_directory_of_an_older_demo_gets_no_second_sample() {
     env.stop();
 
     let demo = Demo::start(&mut env, LAST_LINE);
-    assert_eq!(demo.group_sizes().len(), 3, "expected the replayed group and the demo accounts' two");
+    assert_eq!(demo.group_sizes().len(), 4, "expected the replayed group and the demo accounts' three");
     assert_eq!(env.texts()[..2], ["hello", "Do you still have my binoculars?"]);
     assert!(demo.output.contains("cannot complete the conversation \"alice and carol\""), "{}", demo.output);
 }
@@ -97,7 +102,7 @@ fn assert_ends_with_a_url_and_two_accounts_that_can_log_in(output: &str) {
 
 fn assert_lived_in(env: &TestNode) {
     let mut conversations = Vec::new();
-    for (name, expected) in [("carol", [0, 0, 1, 2]), ("bob", [2, 1, 0, 1]), ("alice", [4, 0, 1, 0])] {
+    for (name, expected) in [("carol", &[0, 0, 1, 2, 0][..]), ("bob", &[2, 1, 0, 1]), ("alice", &[4, 0, 1, 0, 1])] {
         env.sign_in(name);
         conversations = env.run(&["conversations", "-o", "json"]).done().json();
         let unread: Vec<_> = conversations.iter().map(|row| row["unread"].as_u64().unwrap()).collect();
@@ -117,6 +122,7 @@ fn assert_lived_in(env: &TestNode) {
 /// Returns each group's name and number of records, including the record that created it.
 fn expected_group_sizes() -> Vec<(String, u64)> {
     let mut sizes = BTreeMap::from([("welcome".to_owned(), 6), ("Saturday hike".to_owned(), 7)]);
+    sizes.insert("Live from the lake".to_owned(), 5);
     for message in SAMPLE.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()) {
         let name = message["conversation"].as_str().unwrap();
         assert!(name.parse::<uuid::Uuid>().is_err(), "{name} is not a readable name");

@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 
 use gateway::node::DEMO_ACCOUNTS;
+use logstore::id::ConversationId;
 use logstore::io::private::quote_for_shell;
 
 use crate::harness::local::LocalNode;
@@ -26,6 +27,11 @@ pub fn commands(node: &LocalNode) -> std::io::Result<String> {
 /// Explains how to sign in to the admin page.
 pub fn admin_page(http: SocketAddr, key: &str) -> String {
     format!("demo: to see the admin page, open http://{http}/admin and sign in with this service key:\n  {key}")
+}
+
+/// Gives the address of a room's public page.
+pub fn room_page(http: SocketAddr, room: ConversationId) -> String {
+    format!("demo: anyone can watch a room without logging in, at http://{http}/#/room/{room}")
 }
 
 /// Explains how two people log in to the web client, and ends with its URL. The windows of one browser profile share a

@@ -35,8 +35,9 @@ const OLD_SAMPLE_SENDER: &str = "44b28d4f-812d-5bdf-b213-ddca6b00c635";
 const SEEDED_MARKER_FILE: &str = "demo.seeded";
 /// The name of the service key for the admin page.
 const OPERATOR_KEY_NAME: &str = "skein-demo";
-/// The node has search and Web Push. As a dev node, it creates the provider's key itself.
-const SETTINGS: [Setting; 3] = [
+/// The node has guests, search and Web Push. As a dev node, it creates the provider's key itself.
+const SETTINGS: [Setting; 4] = [
+    ("abuse.guests", "true"),
     ("search.enabled", "true"),
     ("push.providers.web.kind", "webpush"),
     ("push.providers.web.subject", "mailto:demo@example.org"),
@@ -165,7 +166,13 @@ impl Demo {
             key => instructions::admin_page(self.node.http, &key?),
         };
         let (commands, web_client) = (instructions::commands(&self.node)?, instructions::web_client(self.node.http));
-        eprintln!("\n{commands}\n\n{admin_page}\n\n{web_client}");
+        let room_page = match block_on(seed::find_room(&Script::of_demo_accounts()?, &self.admin, &self.globals)) {
+            // On a used node, the room's owner may have left it or been disabled.
+            Ok(None) | Err(Failure::Refused(_)) => String::new(),
+            Ok(Some(room)) => instructions::room_page(self.node.http, room) + "\n\n",
+            Err(failure) => return Err(failure),
+        };
+        eprintln!("\n{commands}\n\n{admin_page}\n\n{room_page}{web_client}");
         Ok(())
     }
 

@@ -12,6 +12,9 @@ pub struct Script {
     pub group: Option<String>,
     /// At least two account names, including those of all senders. The first member creates the conversation.
     pub members: Vec<String>,
+    /// Whether anyone can watch the group, and signed-in watchers can post.
+    #[serde(default)]
+    pub is_room: bool,
     pub messages: Vec<Message>,
 }
 
@@ -46,6 +49,7 @@ impl Script {
         let script = |conversation: &Conversation| Script {
             group: Some(conversation.id.clone()),
             members: conversation.members.iter().map(name).collect(),
+            is_room: false,
             messages: conversation.messages.iter().map(message).collect(),
         };
         chat.conversations.iter().map(script).collect()

@@ -11,7 +11,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use gateway::client::{
     Connection, ConversationId, Error, Greeting, HistoryQuery, MediaAbout, MediaId, MessageClock, Options, Outgoing,
-    RecordKind, SeqId, Transfers, User, UserId, sha256_of,
+    RecordKind, RoomSet, SeqId, Transfers, User, UserId, Watching, sha256_of,
 };
 
 use super::script::{Message, Script};
@@ -46,6 +46,19 @@ pub async fn seed(scripts: &[Script], admin: &AdminArgs, globals: &GlobalOptions
     Ok(is_complete)
 }
 
+/// Returns the id of the scripts' room, if the node has it and it is still open to anyone.
+pub async fn find_room(
+    scripts: &[Script],
+    admin: &AdminArgs,
+    globals: &GlobalOptions,
+) -> Result<Option<ConversationId>, Failure> {
+    let Some(script) = scripts.iter().find(|script| script.is_room) else { return Ok(None) };
+    let (server, accounts) = accounts::prepare(admin, globals, &script.members[..1]).await?;
+    let owner = Member::connect(&server.name, &accounts[0]).await?;
+    let Some(group) = owner.find_group(&script.title()).await? else { return Ok(None) };
+    Ok(owner.is_open_to_anyone(group).await?.then_some(group))
+}
+
 async fn seed_with_retries(script: &Script, admin: &AdminArgs, globals: &GlobalOptions) -> Outcome {
     let (server, accounts) = accounts::prepare(admin, globals, &script.members).await?;
     let mut attempts = 1;
@@ -69,6 +82,10 @@ async fn seed_conversation(script: &Script, server: &str, accounts: &[Account]) 
         Some(name) => members[0].find_or_create_group(name, &others).await?,
         None => members[0].connection.open_direct(others[0]).await?.conversation,
     };
+    if script.is_room && !members[0].is_open_to_anyone(conversation).await? {
+        let room = RoomSet::new(Some(Watching::Anyone), Some(true));
+        members[0].connection.set_room(conversation, room, members[0].clock.id()).await?;
+    }
     let mut missing = Vec::new();
     for message in &script.messages {
         let sender = script.members.iter().position(|name| *name == message.sender);
@@ -104,15 +121,26 @@ impl Member {
     }
 
     async fn find_or_create_group(&self, name: &str, others: &[UserId]) -> anyhow::Result<ConversationId> {
+        match self.find_group(name).await? {
+            Some(group) => Ok(group),
+            None => Ok(self.connection.create_group(name, others, self.clock.id()).await?.conversation),
+        }
+    }
+
+    async fn is_open_to_anyone(&self, group: ConversationId) -> Result<bool, Error> {
+        Ok(self.connection.group_with_room(group).await?.1.watching == Some(Watching::Anyone))
+    }
+
+    async fn find_group(&self, name: &str) -> anyhow::Result<Option<ConversationId>> {
         let mut after = Bytes::new();
         loop {
             let page = self.connection.list_conversations(PAGE_ITEMS, after, true).await?;
             if let Some(group) = page.conversations.iter().find(|group| group.title == name) {
-                return Ok(group.conversation);
+                return Ok(Some(group.conversation));
             }
             anyhow::ensure!(page.missing_slots.is_empty(), "the node cannot read shards {:?}", page.missing_slots);
             if page.next_after.is_empty() {
-                return Ok(self.connection.create_group(name, others, self.clock.id()).await?.conversation);
+                return Ok(None);
             }
             after = page.next_after;
         }
