@@ -49,6 +49,16 @@ pub struct ClientOptions {
     pub reconnect_delay_max_ms: i32,
 }
 
+/// The settings of a guest, who watches a room without an account. They mean the same as in `ClientOptions`.
+#[derive(Clone, Debug, uniffi::Record)]
+pub struct GuestOptions {
+    pub server: String,
+    #[uniffi(default = false)]
+    pub uses_tls: bool,
+    #[uniffi(default = None)]
+    pub trusted_roots_pem: Option<String>,
+}
+
 /// Uses these DER-encoded certificates as the system's trusted roots. On Android, pass those of the key store
 /// `AndroidCAStore` before starting a client. Other systems do not need this call.
 #[uniffi::export]
@@ -85,8 +95,9 @@ impl ClientOptions {
             }
         }
         let delay_max_ms = parse_count("reconnectDelayMaxMs", self.reconnect_delay_max_ms, 100..=3_600_000)?;
+        let tls = tls_for(&self.server, self.uses_tls, self.trusted_roots_pem.as_deref())?;
         Ok(SessionOptions {
-            connection: Options { tls: self.tls()?, ..Options::default() },
+            connection: Options { tls, ..Options::default() },
             device: self.device_name.clone(),
             device_class: self.device_class(),
             backlog: if self.downloads_all_history { Backlog::All } else { Backlog::Newest },
@@ -94,15 +105,6 @@ impl ClientOptions {
             expects_captive_portals: self.expects_captive_portals,
             ..SessionOptions::default()
         })
-    }
-
-    fn tls(&self) -> Result<Option<Tls>, SkeinError> {
-        let (argument, tls) = match &self.trusted_roots_pem {
-            Some(pem) => ("trustedRootsPem", Tls::with_pem_roots(pem.as_bytes())),
-            None if self.uses_tls || self.server.starts_with("https://") => ("usesTls", Tls::with_system_roots()),
-            None => return Ok(None),
-        };
-        tls.map(Some).map_err(|problem| SkeinError::invalid(argument, problem))
     }
 
     fn device_class(&self) -> DeviceClass {
@@ -116,8 +118,18 @@ impl ClientOptions {
     }
 }
 
+/// Blocks while it reads certificates.
+pub(crate) fn tls_for(server: &str, uses_tls: bool, roots_pem: Option<&str>) -> Result<Option<Tls>, SkeinError> {
+    let (argument, tls) = match roots_pem {
+        Some(pem) => ("trustedRootsPem", Tls::with_pem_roots(pem.as_bytes())),
+        None if uses_tls || server.starts_with("https://") => ("usesTls", Tls::with_system_roots()),
+        None => return Ok(None),
+    };
+    tls.map(Some).map_err(|problem| SkeinError::invalid(argument, problem))
+}
+
 /// Refuses an address that the client would otherwise try for ever.
-fn check_server(server: &str) -> Result<(), SkeinError> {
+pub(crate) fn check_server(server: &str) -> Result<(), SkeinError> {
     let is_address =
         |(host, port): (&str, &str)| !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok();
     if ipconf::is_url(server) || server.rsplit_once(':').is_some_and(is_address) {

@@ -10,6 +10,7 @@ class Node(binary: String, val directory: File) : AutoCloseable {
         // The node ends with the tests, even if they crash.
         listOf("setpriv", "--pdeathsig", "KILL", binary, "server", "--dev", "--data-dir", "$directory/data") +
             listOf("--listen", "127.0.0.1:0", "--http", "127.0.0.1:0") +
+            listOf("--set", "abuse.guests=true") +
             listOf("--set", "media.url=http://127.0.0.1:${mediaProxy.port}") +
             listOf("kind=webpush", "subject=mailto:ops@example.org", "hosts=http://127.0.0.1:${mediaProxy.port}")
                 .flatMap { listOf("--set", "push.providers.web.$it") },

@@ -1,6 +1,6 @@
 //! Groups: creating them, their settings, and the user's own membership.
 
-use skein_client::{GroupEdited, GroupSet, Joining};
+use skein_client::{GroupEdited, GroupSet, Joining, RoomSet, Watching};
 
 use super::SkeinClient;
 use crate::convert::{parse_conversation, parse_count, parse_time, parse_users};
@@ -23,7 +23,7 @@ impl SkeinClient {
     pub async fn group_details(&self, group: String) -> Result<GroupDetails, SkeinError> {
         let group = parse_conversation(&group)?;
         self.device
-            .request(move |connection| async move { connection.group(group).await })
+            .request(move |connection| async move { connection.group_with_room(group).await })
             .await
             .map(GroupDetails::from)
     }
@@ -43,7 +43,12 @@ impl SkeinClient {
             slow_seconds: changes.slow_mode_seconds.map(parse_seconds).transpose()?,
             ..GroupSet::default()
         };
-        self.edit_group(group, GroupEdited::Set(set)).await
+        let group = parse_conversation(&group)?;
+        let room = RoomSet::new(changes.watching.map(Watching::from), changes.watchers_can_post);
+        self.device
+            .change(move |connection, id| async move { connection.set_group_with_room(group, set, room, id).await })
+            .await
+            .map(drop)
     }
 
     /// Sets a group's announcement. An empty text removes it.

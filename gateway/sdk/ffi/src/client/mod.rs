@@ -14,6 +14,7 @@ mod presence;
 mod profiles;
 mod push;
 mod reports;
+mod rooms;
 mod search;
 mod send;
 mod sign_in;

@@ -124,7 +124,7 @@ async fn wait_until_sent(device: Arc<Device>) -> Result<(), SkeinError> {
 }
 
 /// Checks a message, and translates it for the Rust SDK.
-fn compose(
+pub(super) fn compose(
     view: &View<'_>,
     to: ConversationId,
     draft: OutgoingMessage,

@@ -173,3 +173,16 @@ async fn a_queued_message_is_edited_in_its_place_or_cancelled() {
     assert_eq!((after.id, after.text.as_str(), after.can_change_queued), (before.id, "c", true));
     assert_eq!(client.conversations(1).await.unwrap().unread_total, 3);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_offline_room_queues_nothing_and_waits_until_it_is_cancelled_or_shut_down() {
+    let (client, id) = (start(), skein_client::ConversationId::group(1).to_string());
+    let message = OutgoingMessage { text: "a".into(), ..OutgoingMessage::default() };
+    assert!(matches!(client.post_to_room(id.clone(), message, None).await, Err(SkeinError::Offline { .. })));
+    assert_eq!(client.queued_messages(None).await, Ok(Vec::new()));
+    assert!(matches!(client.observe_room(id.clone(), 501), Err(SkeinError::InvalidArgument { .. })));
+
+    let (first, second) = (client.observe_room(id.clone(), 9).unwrap(), client.observe_room(id, 9).unwrap());
+    assert_eq!(tokio::join!(biased; first.next(), async { first.cancel() }).0, Ok(None));
+    assert_eq!(tokio::join!(biased; second.next(), client.shutdown()), (Ok(None), Ok(())));
+}

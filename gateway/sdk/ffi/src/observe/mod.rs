@@ -12,6 +12,7 @@ mod events;
 mod feed;
 mod list;
 mod people;
+mod room;
 mod state;
 mod timeline;
 
@@ -20,5 +21,6 @@ pub use events::EventStream;
 pub(crate) use feed::Feed;
 pub use list::ConversationListObserver;
 pub use people::{ContactsObserver, MembersObserver, PresenceObserver, ProfileObserver};
+pub use room::RoomObserver;
 pub use state::ConnectionObserver;
 pub use timeline::TimelineObserver;

@@ -1,8 +1,8 @@
 //! Groups: their settings, members and bans, and the notices of their changes.
 
-use skein_client::{Ban, BanPage, GroupInfo, GroupPending, Joining, TimeMs, UserId};
+use skein_client::{Ban, BanPage, GroupInfo, GroupPending, Joining, RoomSet, TimeMs, UserId};
 
-use super::{NamedUsers, UserSummary, media_of_avatar, optional_time, signed, signed_count};
+use super::{NamedUsers, RoomAudience, UserSummary, media_of_avatar, optional_time, signed, signed_count};
 
 /// A group's settings, as far as the user may see them.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -35,6 +35,11 @@ pub struct GroupDetails {
     /// The owner and admins see all invitations and join requests, and others only their own.
     pub pending_members: Vec<PendingMember>,
     pub is_dissolved: bool,
+    /// Who may watch the group without joining it. Null if the server is too old for rooms.
+    #[uniffi(default = None)]
+    pub watching: Option<RoomAudience>,
+    #[uniffi(default = false)]
+    pub watchers_can_post: bool,
 }
 
 /// Changes to a group's settings. Null leaves a setting as it is.
@@ -59,6 +64,11 @@ pub struct GroupChanges {
     pub members_can_pin: Option<bool>,
     #[uniffi(default = None)]
     pub slow_mode_seconds: Option<i32>,
+    /// Who may watch the group without joining it.
+    #[uniffi(default = None)]
+    pub watching: Option<RoomAudience>,
+    #[uniffi(default = None)]
+    pub watchers_can_post: Option<bool>,
 }
 
 /// How users can join a group without being added.
@@ -195,8 +205,8 @@ impl GroupRole {
     }
 }
 
-impl From<GroupInfo> for GroupDetails {
-    fn from(info: GroupInfo) -> GroupDetails {
+impl From<(GroupInfo, RoomSet)> for GroupDetails {
+    fn from((info, room): (GroupInfo, RoomSet)) -> GroupDetails {
         let avatar = info.set.avatar.unwrap_or_default();
         let muted = |(user, until): (UserId, TimeMs)| MutedMember { user: user.to_string(), until_ms: signed(until.0) };
         GroupDetails {
@@ -218,6 +228,8 @@ impl From<GroupInfo> for GroupDetails {
             muted_members: info.muted.into_iter().map(muted).collect(),
             pending_members: info.pending.into_iter().map(PendingMember::from).collect(),
             is_dissolved: info.is_dissolved,
+            watching: room.watching.map(RoomAudience::from),
+            watchers_can_post: room.watchers_post.unwrap_or_default(),
         }
     }
 }

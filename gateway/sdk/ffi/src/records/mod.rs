@@ -9,6 +9,7 @@ mod file;
 mod group;
 mod message;
 mod people;
+mod room;
 mod search;
 mod state;
 mod thread;
@@ -23,6 +24,7 @@ pub use message::{
     QueueChange, QuotedMessage, SendRefusal,
 };
 pub use people::{ContactEntry, NamedUsers, UserPresence, UserProfile, UserSummary};
+pub use room::{RoomAudience, RoomSnapshot};
 pub use search::{MessageSearchHit, MessageSearchPage};
 pub use state::ConnectionState;
 pub use thread::{MessageThread, MessageThreadPage};

@@ -6,6 +6,7 @@ mod conversation;
 mod message;
 mod notice;
 mod people;
+mod room;
 mod thread;
 mod window;
 

@@ -47,6 +47,11 @@ extension SkeinClient {
         try await withCancellation { try await setPushToken(provider: provider, token: token, cancellation: $0) }
     }
 
+    /// Posts to a room as a watcher, and returns the message's `seq` once the server has it. It needs a connection.
+    public func postToRoom(room: String, message: OutgoingMessage) async throws -> Int64 {
+        try await withCancellation { try await postToRoom(room: room, message: message, cancellation: $0) }
+    }
+
     /// Waits until the client is connected and up to date. Throws if the client closes.
     public func waitUntilOnline() async throws {
         try await withCancellation { try await waitUntilOnline(cancellation: $0) }

@@ -29,9 +29,10 @@ public final class LiveSequence<Source: LiveSource>: AsyncSequence, Sendable {
     }
 
     let source: Source
-    private let client: SkeinClient
+    /// A guest has no client.
+    private let client: SkeinClient?
 
-    init(_ source: Source, of client: SkeinClient) {
+    init(_ source: Source, of client: SkeinClient?) {
         self.source = source
         self.client = client
     }
@@ -89,4 +90,5 @@ extension FileDownload: LiveSource {}
 extension MembersObserver: LiveSource {}
 extension PresenceObserver: LiveSource {}
 extension ProfileObserver: LiveSource {}
+extension RoomObserver: LiveSource {}
 extension TimelineObserver: LiveSource {}

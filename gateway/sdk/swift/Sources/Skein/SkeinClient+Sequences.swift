@@ -19,6 +19,18 @@ extension SkeinClient {
         LiveSequence(try observeThread(conversation: conversation, root: root, pageSize: pageSize), of: self)
     }
 
+    /// The newest `limit` messages of a group, without joining it. Throws if the room is closed or the user is banned.
+    public func roomUpdates(room: String, limit: Int32 = 200) throws -> LiveSequence<RoomObserver> {
+        LiveSequence(try observeRoom(room: room, limit: limit), of: self)
+    }
+
+    /// Like `roomUpdates`, without an account. The sequence has a connection of its own.
+    public static func guestRoomUpdates(
+        options: GuestOptions, room: String, limit: Int32 = 200
+    ) async throws -> LiveSequence<RoomObserver> {
+        LiveSequence(try await RoomObserver.asGuest(options: options, room: room, limit: limit), of: nil)
+    }
+
     /// The state of the connection. The last one is `closed`.
     public func connectionUpdates() -> LiveSequence<ConnectionObserver> {
         LiveSequence(observeConnection(), of: self)

@@ -77,6 +77,24 @@ final class ClientTests: XCTestCase {
         XCTAssert(devices.contains(#""log""#), devices)
     }
 
+    func testAWatcherPostsToARoomUntilItIsClosed() async throws {
+        let (ada, lin) = (try await newClient(), try await newClient())
+        let room = try await ada.createGroup(name: "stage")
+        try await ada.updateGroup(group: room, changes: GroupChanges(watching: .users, watchersCanPost: true))
+        let updates = try lin.roomUpdates(room: room)
+        try await updates.wait { $0.name == "stage" && $0.watchersCanPost }
+        let seq = try await lin.postToRoom(room: room, message: OutgoingMessage(text: "hello"))
+        try await updates.wait { $0.messages.last?.seq == seq && $0.messages.last?.text == "hello" }
+
+        let options = GuestOptions(server: try newOptions().server)
+        let guest = try await failure { try await SkeinClient.guestRoomUpdates(options: options, room: room) }
+        guard case SkeinError.Refused("unauthenticated", _, _) = guest else { return XCTFail("\(guest)") }
+
+        try await ada.updateGroup(group: room, changes: GroupChanges(watching: .nobody))
+        let closed = try await failure { try await updates.wait { _ in false } }
+        guard case SkeinError.Refused("no_such_conversation", _, _) = closed else { return XCTFail("\(closed)") }
+    }
+
     func testABotStreamsAMessageThatTheServerThenFinds() async throws {
         let ada = try await newClient()
         let created = try await ada.call(operation: "bot.create", json: #"{"name": "\#(newName())"}"#)

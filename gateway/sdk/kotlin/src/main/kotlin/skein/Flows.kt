@@ -33,6 +33,18 @@ fun SkeinClient.presenceFlow(users: List<String>): Flow<List<UserPresence>> =
 fun SkeinClient.ownProfileFlow(): Flow<UserProfile> = observe(::observeOwnProfile) { next() }
 
 /**
+ * Watches a group without joining it, and keeps its newest [limit] messages. The flow fails with
+ * [SkeinException.Refused] if the room is closed or the user is banned.
+ */
+fun SkeinClient.roomFlow(room: String, limit: Int = 200): Flow<RoomSnapshot> =
+    observe({ observeRoom(room, limit) }) { next() }
+
+/** Like [roomFlow], without an account. Each collector has a connection of its own. */
+fun guestRoomFlow(options: GuestOptions, room: String, limit: Int = 200): Flow<RoomSnapshot> = flow {
+    RoomObserver.asGuest(options, room, limit).use { observer -> emitUntilNull(observer) { next() } }
+}
+
+/**
  * Downloads a file or a thumbnail to [path] while it is collected, and completes when the file is there. Cancelling
  * the collector stops the download. [conversation] is that of the file's message, or null for an avatar.
  */
