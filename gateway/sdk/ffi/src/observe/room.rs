@@ -57,7 +57,7 @@ impl RoomObserver {
     }
 
     /// Returns the room once the server has answered, and from then on when it has changed. Returns null after `cancel`
-    /// or a shutdown. Fails with the code `no_such_conversation` if the room is not or no longer open, or with `banned`.
+    /// or a shutdown. Fails with the code `no_such_conversation` if the room is closed, or with `banned`.
     pub async fn next(&self) -> Result<Option<RoomSnapshot>, SkeinError> {
         let Some(watch) = self.watch.lock().clone() else { return Ok(None) };
         let previous = self.delivered.lock().clone();
