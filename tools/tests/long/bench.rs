@@ -11,7 +11,7 @@ use crate::support::test_node::{run_to_exit, unconfigured};
 
 /// Runs a benchmark, which must report no findings. Other tests keep the cores busy, so its clients would not run within
 /// the measured second at idle priority.
-fn run_benchmark(args: &[&str]) -> Value {
+pub fn run_benchmark(args: &[&str]) -> Value {
     run_benchmark_in(Path::new("."), args)
 }
 
@@ -26,7 +26,7 @@ fn run_benchmark_in(dir: &Path, args: &[&str]) -> Value {
     report
 }
 
-fn numeric_field(told: &Value, name: &str) -> f64 {
+pub fn numeric_field(told: &Value, name: &str) -> f64 {
     told[name].as_f64().unwrap_or_else(|| panic!("no {name} in {told}"))
 }
 

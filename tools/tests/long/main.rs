@@ -17,6 +17,7 @@ mod backend_users;
 mod backup_manual;
 mod bad_files;
 mod bench;
+mod bench_room;
 mod bootstrap;
 mod certificates;
 mod chat;

@@ -51,7 +51,7 @@ impl Checker {
             self.findings.duplicates += 1;
             return false;
         }
-        let rises = (1..NUMBERS / 2).contains(&(number.wrapping_sub(seen.number) % NUMBERS));
+        let rises = is_later_number(number, seen.number);
         self.findings.order_violations += u64::from(seq_id != seen.seq_id + 1 || !rises);
         self.findings.altered += u64::from(!intact);
         self.findings.received += 1;
@@ -75,6 +75,11 @@ impl Checker {
         let missing = |(seen, &(count, _)): (&ConversationProgress, &(u64, u64))| count.saturating_sub(seen.received);
         self.findings.lost = self.seen.iter().zip(acked).map(missing).sum();
     }
+}
+
+/// Whether a message's number follows `earlier`. Numbers wrap around.
+pub fn is_later_number(number: u32, earlier: u32) -> bool {
+    (1..NUMBERS / 2).contains(&(number.wrapping_sub(earlier) % NUMBERS))
 }
 
 #[cfg(test)]

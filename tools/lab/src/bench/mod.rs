@@ -29,6 +29,7 @@ mod reader;
 mod reconnect;
 mod replication;
 mod report;
+mod room;
 mod scale;
 mod send;
 mod side_load;
@@ -70,6 +71,10 @@ enum Command {
     ///
     /// Every delivery is checked.
     Fanout(fanout::Args),
+    /// Measure delivery to a room with tens of thousands of viewers
+    ///
+    /// Every delivery is checked.
+    Room(room::Args),
     /// Measure the cost of idle connections
     Connections(connections::Args),
     /// Measure the cost of connecting and catching up
@@ -102,6 +107,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
         Command::Scale(args) => scale::run(&args, globals),
         Command::Split(args) => split::run(&args, globals),
         Command::Fanout(args) => fanout::run(&args, globals),
+        Command::Room(args) => room::run(&args, globals),
         Command::Connections(args) => connections::run(&args, globals),
         Command::Attach(args) => attach::run(&args, globals),
         Command::Sync(args) => sync::run(&args, globals),

@@ -17,6 +17,7 @@ pub use worker::run as run_worker;
 mod member;
 pub mod plan;
 mod tally;
+mod viewers;
 mod worker;
 
 /// The number of file descriptors that a process needs in addition to those of its connections.
@@ -25,6 +26,11 @@ const RESERVED_DESCRIPTORS: usize = 64;
 pub const DEFAULT_CONCURRENT_CONNECTS: usize = 64;
 /// Timeout for all clients to connect, and for all clients to receive every message.
 const CONNECT_AND_RECEIVE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long to wait for all members to receive the messages sent in one period of load. After this time, the delivery
+/// checker reports any message that is still missing.
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Polling interval while waiting for all members to receive the messages.
+const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Handle to the worker processes that run the simulated clients.
 pub struct ClientWorkerPool {
@@ -103,6 +109,14 @@ impl ClientWorkerPool {
     pub fn fully_delivered(&mut self) -> u64 {
         self.workers.iter_mut().for_each(|worker| drop(worker.poll_messages()));
         self.workers.iter().map(|worker| worker.through).min().unwrap_or(0)
+    }
+
+    /// Waits until every member has received this many records, but no longer than `DELIVERY_TIMEOUT`.
+    pub fn wait_for_delivery(&mut self, records: u64) {
+        let began = Instant::now();
+        while self.fully_delivered() < records && began.elapsed() < DELIVERY_TIMEOUT {
+            std::thread::sleep(DELIVERY_POLL_INTERVAL);
+        }
     }
 
     /// Waits until every member has received the given number of records, or until nothing more arrives.

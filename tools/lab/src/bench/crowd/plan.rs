@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::viewers::ViewerCounts;
 use crate::bench::check::Findings;
 use crate::bench::send::plan::Window;
 use crate::load::accounts::Account;
@@ -20,6 +21,8 @@ pub struct CrowdPlan {
     pub before: usize,
     /// The id and the latest seq_id of the group that all clients are members of.
     pub group: Option<(Id, u64)>,
+    /// If set, the clients watch the group as a room, which this user owns. A client without a token is a guest.
+    pub room_owner: Option<u64>,
     /// Whether to simulate a remote client. This limits the socket buffers, so that the kernel holds no more unread
     /// data than it would for a remote machine.
     pub far: bool,
@@ -87,7 +90,9 @@ pub struct CrowdReport {
     pub findings: Findings,
     /// Records redelivered after a reconnect, which is allowed.
     pub repeated: u64,
-    /// Deliveries received during the measurement window.
+    /// What the viewers of a room were sent.
+    pub viewers: ViewerCounts,
+    /// Deliveries received during the measurement window. In a room, each push counts as one.
     pub in_window: u64,
     /// Histogram of the latency from a message's scheduled send time to its receipt, as (nanoseconds, count). Covers
     /// the messages scheduled in the measurement window.

@@ -1,9 +1,11 @@
 //! Tracks how many members have received each record of a group, and when the last member received it.
 
 use super::plan::{ConnectProgress, CrowdReport};
+use crate::bench::send::plan::Window;
+use crate::load::latency::{Latency, Percentiles};
 
 /// Maximum number of records to track. A record further than this from the run's first record cannot belong to the run.
-const RECORDS_MAX: u64 = 1 << 24;
+pub const RECORDS_MAX: u64 = 1 << 24;
 
 /// Delivery progress of one record across the simulated clients.
 #[derive(Clone, Copy, Debug, Default)]
@@ -27,7 +29,7 @@ impl DeliveryTracker {
     }
 
     /// Counts one delivery of a record. `place` is the record's offset from the group's latest seq_id at the start of
-    /// the run.
+    /// the run. `due_ns` is 0 if this member does not know it.
     pub fn record_delivery(&mut self, place: u64, due_ns: u64, now_ns: u64) {
         if !(1..RECORDS_MAX).contains(&place) {
             return;
@@ -37,7 +39,8 @@ impl DeliveryTracker {
             self.progress.resize(at + 1, RecordProgress::default());
         }
         let progress = &mut self.progress[at];
-        *progress = RecordProgress { members: progress.members + 1, due_ns, last_ns: now_ns.max(progress.last_ns) };
+        let (due_ns, last_ns) = (due_ns.max(progress.due_ns), now_ns.max(progress.last_ns));
+        *progress = RecordProgress { members: progress.members + 1, due_ns, last_ns };
         while self.progress.get(self.through).is_some_and(|progress| progress.members >= self.members) {
             self.through += 1;
         }
@@ -65,12 +68,22 @@ impl CrowdReport {
         all.altered += some.altered;
         all.lost += some.lost;
         self.repeated += other.repeated;
+        self.viewers.skipped += other.viewers.skipped;
+        self.viewers.essential += other.viewers.essential;
         self.in_window += other.in_window;
         self.receive.extend(other.receive);
         self.last.truncate(other.last.len());
-        for ((_, last), (_, others)) in self.last.iter_mut().zip(other.last) {
-            *last = others.max(*last);
+        for (ours, (due_ns, last_ns)) in self.last.iter_mut().zip(other.last) {
+            *ours = (due_ns.max(ours.0), last_ns.max(ours.1));
         }
+    }
+
+    /// Returns the latency to the last client, of the messages that were scheduled within `window`.
+    pub fn last_latency(&self, window: Window) -> Percentiles {
+        let mut latency = Latency::new();
+        let due = self.last.iter().filter(|(due_ns, _)| window.holds(*due_ns));
+        due.for_each(|(due_ns, last_ns)| latency.record(last_ns.saturating_sub(*due_ns)));
+        latency.percentiles()
     }
 }
 

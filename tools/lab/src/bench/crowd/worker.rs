@@ -19,6 +19,7 @@ use gateway::wire::proto;
 use super::member::{ConnectionState, Member};
 use super::plan::{ConnectParams, ConnectProgress, CrowdPlan, CrowdReport, WorkerCommand, WorkerMessage};
 use super::tally::DeliveryTracker;
+use super::viewers::Viewers;
 use crate::bench::check::Checker;
 use crate::bench::helper::{listen, reply};
 use crate::bench::priority;
@@ -74,6 +75,8 @@ struct Worker {
     back_within_ms: Option<u64>,
     history: Bytes,
     checker: Checker,
+    /// Present if the clients watch a room. Its findings go into those of `checker`.
+    viewers: Option<Viewers>,
     texts: MessageTexts,
     tally: DeliveryTracker,
     window: Option<Window>,
@@ -88,6 +91,7 @@ impl Worker {
         let head = plan.group.map_or(0, |(_, head)| head);
         let mut inbox = ReceiveBuffer::default();
         inbox.reserve_large();
+        let viewers = |owner| anyhow::Ok(Viewers::new(plan.members.len(), owner, head, MessageTexts::open(None)?));
         Ok(Worker {
             poller: Poller::new()?,
             ready: Vec::new(),
@@ -100,6 +104,7 @@ impl Worker {
             back_within_ms: None,
             history: Bytes::new(),
             checker: Checker::new(plan.members.iter().map(|_| head)),
+            viewers: plan.room_owner.map(viewers).transpose()?,
             texts: MessageTexts::open(None)?,
             tally: DeliveryTracker::new(plan.members.len()),
             window: None,
@@ -171,10 +176,14 @@ impl Worker {
     }
 
     fn build_report(&mut self, records: u64) -> CrowdReport {
-        self.checker.finish(&vec![(records, 0); self.members.len()]);
+        match &self.viewers {
+            Some(viewers) => self.checker.findings.lost = viewers.lost(records),
+            None => self.checker.finish(&vec![(records, 0); self.members.len()]),
+        }
         CrowdReport {
             findings: self.checker.findings,
             repeated: self.repeated,
+            viewers: self.viewers.as_ref().map(|viewers| viewers.counts).unwrap_or_default(),
             in_window: self.in_window,
             receive: self.receive.counts(),
             last: self.tally.last(),
@@ -222,6 +231,7 @@ impl Worker {
         let server = self.server_for_member(at)?;
         let member = &mut self.members[at];
         let hello = member.hello(&self.plan.members[at].token, &self.history);
+        let hello = proto::Hello { attach: self.viewers.is_none(), ..hello };
         (member.place, self.coming) = (ConnectionState::Coming(due_ns), self.coming + 1);
         let link = member.begin(&server, self.plan.before + at, self.plan.far, &hello).context("cannot connect")?;
         if self.plan.websocket {
@@ -334,11 +344,31 @@ impl Worker {
                     self.mark_caught_up(at)?;
                 }
             }
-            Some(Operation::Hello) => self.history = decode::<proto::HelloReply>(body)?.history,
+            Some(Operation::Hello) => {
+                self.history = decode::<proto::HelloReply>(body)?.history;
+                self.watch_room(at)?;
+            }
+            Some(Operation::WatchGroup) => self.mark_caught_up(at)?,
+            Some(Operation::Watched) => {
+                let viewers = self.viewers.as_mut().context("a client that watches no room got a room's records")?;
+                viewers.check_push((at, self.now_ns), body, &mut self.checker.findings, &mut self.tally)?;
+                self.in_window += u64::from(self.window.is_some_and(|window| window.holds(self.now_ns)));
+            }
             Some(Operation::Closing) => bail!("closed: {}", decode::<proto::Error>(body)?.message),
             _ => {}
         }
         Ok(())
+    }
+
+    /// Asks to watch the room, if the clients are viewers.
+    fn watch_room(&mut self, at: usize) -> anyhow::Result<()> {
+        let (Some((room, _)), Some(_), Some(link)) = (self.plan.group, &self.viewers, &mut self.members[at].link)
+        else {
+            return Ok(());
+        };
+        let request = proto::WatchGroup { conversation: room.to_vec().into(), ..Default::default() };
+        link.outbox.put(Operation::WatchGroup, 3, &request);
+        self.flush_member_output(at)
     }
 
     fn on_record(&mut self, at: usize, record: &RecordView<'_>) {

@@ -91,8 +91,8 @@ impl Report {
         let FanoutMeasurements { load, log_bytes: (log_bytes, log_bytes_of_two), floor, round, stalled } = measured;
         let (receive_ms, verdict) = (round.receive_ms(), round.verdict());
         let Round { window, arrival, received, cpu, beside, senders } = round;
-        let last_member_ms = last_member_latency(&received.last, window);
-        let floor_last_member_ms = last_member_latency(&floor.last, Window { from_ns: 0, to_ns: u64::MAX });
+        let last_member_ms = received.last_latency(window);
+        let floor_last_member_ms = floor.last_latency(Window { from_ns: 0, to_ns: u64::MAX });
         let mut report = Report {
             members: args.members,
             rate: load.rate,
@@ -193,13 +193,4 @@ impl Printable for Report {
         let before = self.stalled.as_ref().map_or(0, |stalled| stalled.faults);
         self.verdict.faults() + self.floor_faults + beside + before
     }
-}
-
-/// Computes latency percentiles from (scheduled send time, arrival at the last member) pairs, for the messages
-/// scheduled within `window`.
-fn last_member_latency(last: &[(u64, u64)], window: Window) -> Percentiles {
-    let mut latency = Latency::new();
-    let due = last.iter().filter(|(due_ns, _)| window.holds(*due_ns));
-    due.for_each(|(due_ns, last_ns)| latency.record(last_ns.saturating_sub(*due_ns)));
-    latency.percentiles()
 }

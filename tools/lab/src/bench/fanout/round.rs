@@ -1,7 +1,5 @@
 //! One round (a single run) of the fan-out load: the members connect, receive every message and disconnect.
 
-use std::time::{Duration, Instant};
-
 use super::Args;
 use crate::bench::cpu::CpuSecondsByThread;
 use crate::bench::crowd::plan::WorkerCommand;
@@ -15,12 +13,6 @@ use crate::bench::verdict::Verdict;
 use crate::common::exit::Failure;
 use crate::load::endpoint::Endpoint;
 use crate::load::latency::{Latency, Percentiles};
-
-/// How long to wait for all members to receive the messages sent in one period of load. After this time, the delivery
-/// checker reports any message that is still missing.
-const DELIVERY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Polling interval while waiting for all members to receive the messages.
-const DELIVERY_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The measurements from one round of the fan-out benchmark.
 pub struct Round {
@@ -96,9 +88,6 @@ fn send_and_await_delivery(
 ) -> Result<(), Failure> {
     let mut through = || crowd.fully_delivered();
     senders.run(window, at_edges, if load.rate.is_none() { Some(&mut through) } else { None })?;
-    let began = Instant::now();
-    while through() < senders.counts().acked && began.elapsed() < DELIVERY_TIMEOUT {
-        std::thread::sleep(DELIVERY_POLL_INTERVAL);
-    }
+    crowd.wait_for_delivery(senders.counts().acked);
     Ok(())
 }
