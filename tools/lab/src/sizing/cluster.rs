@@ -179,7 +179,7 @@ fn node_usages(demand: &Demand<'_>, machines: &Machines, nodes: usize) -> [Usage
 
 fn gateway_usages(demand: &Demand<'_>, machines: &Machines, nodes: usize, gateways: usize) -> [Usage; 4] {
     let usage = |resource, need, capacity| Usage::of_busiest(resource, need, gateways, capacity);
-    let connections = Need { shared: demand.workload.online as f64, each: 0.0 };
+    let connections = Need { shared: demand.workload.online() + demand.workload.viewers(), each: 0.0 };
     [
         usage(Resource::GatewayCpu, demand.cpu(Role::Gateway, nodes), f64::from(machines.gateway_cores)),
         usage(Resource::GatewayMemory, demand.memory(Role::Gateway), machines.gateway_memory as f64),
@@ -189,7 +189,8 @@ fn gateway_usages(demand: &Demand<'_>, machines: &Machines, nodes: usize, gatewa
 }
 
 fn shard_usage(demand: &Demand<'_>, shards: usize) -> Usage {
-    let need = Need { shared: demand.workload.rate(), each: 0.0 };
+    // One shard orders all messages of the room.
+    let need = Need { shared: demand.workload.rate(), each: demand.workload.room_rate() };
     Usage::of_busiest(Resource::ShardRate, need, shards, demand.shard_capacity())
 }
 
@@ -266,6 +267,17 @@ mod tests {
         ] {
             let plan = plan_with(&format!("--messages-per-second 1000000 --retention-days 1 {flags}"));
             assert_eq!((plan.fits, plan.first_limit.resource), (true, resource), "{flags}: {plan:?}");
+        }
+    }
+
+    #[test]
+    fn a_room_needs_gateways_for_the_records_that_are_not_skipped_and_no_more_nodes() {
+        // A million viewers × 20/s × 272 B are 43.5 Gbit/s. With a tenth more on the busiest gateway, and 6 Gbit/s
+        // usable on each, that takes 7.98 gateways. At the limit of 50 records a second it takes 19.9.
+        for (rate, gateways) in [(20, 8), (50, 20), (1000, 20)] {
+            let plan = plan_with(&format!("--room-viewers 1000000 --room-rate {rate} --network-gbits 10"));
+            assert_eq!((plan.fits, plan.nodes, plan.gateways), (true, 3, gateways));
+            assert_eq!(plan.first_limit.resource, Resource::GatewayNetwork);
         }
     }
 

@@ -14,7 +14,7 @@ use crate::common::output::{GlobalOptions, Printer};
 use demand::Demand;
 use fit::CostModel;
 use measurements::Measurements;
-use report::Report;
+use report::{Report, Room};
 
 mod cluster;
 mod costs;
@@ -31,6 +31,7 @@ const COSTS_FILE_BYTES_MAX: u64 = 4 << 20;
 #[command(after_help = "\
 Examples:
   skein plan --messages-per-second 18000000 --online 100000000
+  skein plan --room-viewers 1000000
   skein bench scale -o json > costs.json
   skein plan --messages-per-second 500000 --online 2000000 --retention-days 365 --costs costs.json
 
@@ -53,11 +54,17 @@ pub struct Args {
 #[derive(ClapArgs, Debug)]
 pub struct Workload {
     /// Messages sent per second at the peak
-    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..))]
-    messages_per_second: u64,
+    #[arg(long, value_name = "N", value_parser = value_parser!(u64).range(1..), required_unless_present = "room_viewers")]
+    messages_per_second: Option<u64>,
     /// Clients connected at the peak
-    #[arg(long, value_name = "N")]
-    online: u64,
+    #[arg(long, value_name = "N", required_unless_present = "room_viewers")]
+    online: Option<u64>,
+    /// Viewers of one room at the peak, in addition to --online
+    #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
+    room_viewers: Option<u32>,
+    /// Messages per second in that room, in addition to --messages-per-second
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = value_parser!(u32).range(1..=10_000), requires = "room_viewers")]
+    room_rate: u32,
     /// Mean length of a message's text
     #[arg(long, value_name = "BYTES", default_value_t = 200)]
     message_bytes: u32,
@@ -114,9 +121,22 @@ pub struct Machines {
 }
 
 impl Workload {
-    /// Returns the peak number of messages per second.
+    /// Returns the peak number of messages per second, those of the room included.
     fn rate(&self) -> f64 {
-        self.messages_per_second as f64
+        self.messages_per_second.unwrap_or(0) as f64 + self.room_rate()
+    }
+
+    fn room_rate(&self) -> f64 {
+        self.room_viewers.map_or(0.0, |_| self.room_rate.into())
+    }
+
+    /// Returns the peak number of clients that are not viewers.
+    fn online(&self) -> f64 {
+        self.online.unwrap_or(0) as f64
+    }
+
+    fn viewers(&self) -> f64 {
+        self.room_viewers.unwrap_or(0).into()
     }
 }
 
@@ -137,8 +157,15 @@ pub fn run(args: &Args, globals: &GlobalOptions) -> Outcome {
         measured_message_bytes: measured.message_bytes as f64,
         batch: measured.batch,
     };
+    let plan = cluster::plan(&demand, &args.machines);
     let report = Report {
-        plan: cluster::plan(&demand, &args.machines),
+        room: args.workload.room_viewers.map(|viewers| Room {
+            viewers,
+            messages_per_second: args.workload.room_rate,
+            viewers_per_gateway: viewers.div_ceil(plan.gateways as u32),
+            extrapolated: true,
+        }),
+        plan,
         fitted_nodes: model.fitted_sizes(),
         predictions: model.compare_with(&measured.clusters),
         warnings: warnings_about(&measured),

@@ -14,12 +14,28 @@ pub struct Report {
     /// The proposed cluster.
     #[serde(flatten)]
     pub plan: ClusterPlan,
+    /// The room that the cluster carries, if one was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub room: Option<Room>,
     /// The sizes of the two measured clusters that the costs are fitted to.
     pub fitted_nodes: [usize; 2],
     /// How well the fit predicts the larger clusters that were measured.
     pub predictions: Vec<Prediction>,
     /// Properties of the measurement that distort the plan.
     pub warnings: Vec<&'static str>,
+}
+
+/// A room in a plan.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Room {
+    /// Viewers at the peak.
+    pub viewers: u32,
+    /// The room's own message rate.
+    pub messages_per_second: u32,
+    /// The mean number of viewers on a gateway.
+    pub viewers_per_gateway: u32,
+    /// Always true: the costs of a viewer are those of `skein bench room` on one machine.
+    pub extrapolated: bool,
 }
 
 impl Report {
@@ -42,6 +58,7 @@ impl Report {
             ("gateways", plan.gateways.to_string()),
             ("shards", plan.shards.to_string()),
         ];
+        rows.extend(self.room.map(|room| ("room", room_text(room))));
         rows.extend(plan.resources.iter().map(|usage| (name_of(usage.resource), usage_text(usage))));
         rows.extend(plan.steps.iter().map(|step| ("step", step_text(step))));
         rows.extend([
@@ -53,6 +70,11 @@ impl Report {
         rows.extend(self.warnings.iter().map(|warning| ("warning", (*warning).to_owned())));
         rows
     }
+}
+
+fn room_text(Room { viewers, messages_per_second: rate, viewers_per_gateway, .. }: Room) -> String {
+    let [viewers, each] = [viewers, viewers_per_gateway].map(|count| HumanCount(count.into()));
+    format!("{viewers} viewers at {rate} messages/s, {each} on each gateway (extrapolated)")
 }
 
 fn usage_text(usage: &Usage) -> String {
