@@ -105,10 +105,16 @@ async fn reads_are_unchanged_by_merges_and_restarts() {
         assert_eq!(now.len(), before.len() + 24);
         assert!(before.iter().all(|record| now.contains(record)));
         let told = |story: &Scenario| story.shard().read(|state, _| (state.stored(), state.layout().clone()));
-        let state = told(&story);
+        let (stored, layout) = told(&story);
         story = story.restart().await;
         assert_eq!(visible_fields(&story.read_all_records().await), now, "round {round}");
-        assert_eq!(told(&story), state, "round {round}");
+        let (stored_now, layout_now) = told(&story);
+        // The leader may have asked for another merge in the meantime, which replaces the spans that it covers.
+        let asked = layout.spans().iter().map(|span| span.asked_at).max();
+        let (old, new): (Vec<_>, Vec<_>) = layout_now.spans().iter().partition(|span| Some(span.asked_at) <= asked);
+        let is_replaced = |first| new.iter().any(|span| (span.first..=span.last).contains(&first));
+        let kept = Vec::from_iter(layout.spans().iter().filter(|span| !is_replaced(span.first)));
+        assert_eq!((stored_now, old), (stored, kept), "round {round}");
         before = now;
     }
     let (segments, merged, mark) = story.segment_counts();
