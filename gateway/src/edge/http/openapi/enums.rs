@@ -97,6 +97,11 @@ pub(super) const ENUMS: &[NamedEnum] = &[
         values: EnumValues::From(1, &["ByInvitation", "ByApproval", "Open"]),
     },
     NamedEnum {
+        name: "WatchPolicy",
+        fields: &["GroupSet.watching"],
+        values: EnumValues::From(1, &["Nobody", "Users", "Anyone"]),
+    },
+    NamedEnum {
         name: "DeviceClass",
         fields: &["Hello.device_class", "Device.class"],
         values: EnumValues::From(0, &["Other", "Phone", "Tablet", "Desktop", "Web"]),

@@ -182,6 +182,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         bot_cases,
         group_cases,
         ban_cases,
+        room_cases,
         backend_cases,
         cluster_map_cases,
         metadata_copy_cases,
@@ -579,6 +580,21 @@ fn ban_cases() -> Vec<GoldenCase> {
         (command(None), 171, head.clone()),
         (import(Some(ban)), 172, le![101u128, 105u128, 103u64, true, 102u64, 2u64, 3u64, "spam"]),
         (import(None), 172, le![101u128, 105u128, 103u64, false]),
+    ]
+}
+
+fn room_cases() -> Vec<GoldenCase> {
+    use skein_model::{RoomSet, Watching};
+    let case = |watching, watchers_post, bytes: Vec<u8>| {
+        let set = RoomSet::new(watching, watchers_post);
+        let edit = skein_state::RoomEdit { group: CHAT, actor: ANN, request: REQUEST, checked_upto: 1, set };
+        (Command::RoomEdit(Box::new(edit)), 173, le![101u128, 102u64, 104u128, 1u64, 25u8, bytes])
+    };
+    vec![
+        case(Some(Watching::Nobody), None, le![true, 1u8, false]),
+        case(Some(Watching::Users), Some(false), le![true, 2u8, true, false]),
+        case(Some(Watching::Anyone), None, le![true, 3u8, false]),
+        case(None, Some(true), le![false, true, true]),
     ]
 }
 
