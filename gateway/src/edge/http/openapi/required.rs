@@ -75,7 +75,6 @@ const REQUIRED_FIELDS: &[(&str, &[&str])] = &[
     ("RevokeBotKey", &["bot", "key"]),
     ("RevokeLink", &["link_id"]),
     ("RevokeServiceKey", &["name"]),
-    ("SearchMessages", &["query"]),
     ("Send", &["messages"]),
     ("SendSignal", &["user", "name"]),
     ("SendSystemMessage", &["text"]),
