@@ -1,4 +1,5 @@
-//! Makes the binary smaller: compresses the web files that it embeds, and has the linker merge identical functions.
+//! Makes the binary smaller: compresses the web files that it embeds, and has the linker merge identical functions and
+//! pack relocations.
 
 use std::env::var;
 use std::fs::{self, File};
@@ -11,7 +12,7 @@ use flate2::bufread::DeflateEncoder;
 
 fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=build.rs");
-    merge_identical_functions();
+    link_compactly();
     let web = PathBuf::from(var("OUT_DIR").map_err(io::Error::other)?).join("web");
     compress_files("web/dist", &web)?;
     compress_files("web/dist-admin", &web.join("admin"))
@@ -28,15 +29,27 @@ fn compress_files(from: &str, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Keeps one copy of identical functions in an optimized binary. Every crate compiles its own copy of each generic
-/// function that it uses, and many types share their code.
-fn merge_identical_functions() {
+fn link_compactly() {
     // A profiler would name a shared function after any one of its copies.
     let is_for_production =
         var("PROFILE").is_ok_and(|profile| profile == "release") && var("DEBUG").is_ok_and(|debug| debug == "false");
-    if is_for_production && links_with_bundled_lld() {
-        println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+    if !is_for_production || !links_with_bundled_lld() {
+        return;
     }
+    // Every crate compiles its own copy of each generic function that it uses, and many types share their code.
+    println!("cargo::rustc-link-arg-bins=-Wl,--icf=all");
+    if loads_packed_relocations() {
+        println!("cargo::rustc-link-arg-bins=-Wl,-z,pack-relative-relocs");
+    }
+}
+
+/// Whether the binary is built for this machine, and its glibc is at least 2.36.
+fn loads_packed_relocations() -> bool {
+    let minor_version = || {
+        let output = Command::new("getconf").arg("GNU_LIBC_VERSION").output().ok()?.stdout;
+        String::from_utf8(output).ok()?.trim().strip_prefix("glibc 2.")?.parse::<u32>().ok()
+    };
+    var("HOST") == var("TARGET") && minor_version().is_some_and(|minor| minor >= 36)
 }
 
 /// Whether the linker is the `lld` that rustup's toolchain uses by default on this target. GNU `ld` lacks the option.
