@@ -43,8 +43,8 @@ pub const CONNECTION_BYTES: f64 = 16.4 * 1024.0;
 /// What TLS adds to a connection's memory.
 pub const TLS_BYTES: f64 = CONNECTION_BYTES - 7.3 * 1024.0;
 /// A gateway's memory for one viewer of a room, without TLS: `kib_each_loaded` of `skein bench room`.
-pub const VIEWER_BYTES: f64 = 8.0 * 1024.0;
+pub const VIEWER_BYTES: f64 = 9.15 * 1024.0;
 /// A gateway's CPU seconds for one push to one viewer: `gateway_cpu_us_per_push` of `skein bench room`.
-pub const VIEWER_PUSH_CPU_SECONDS: f64 = 10e-6;
+pub const VIEWER_PUSH_CPU_SECONDS: f64 = 14.3e-6;
 
 const MIB: f64 = 1024.0 * 1024.0;
