@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use logstore::id::{ConversationId, SegmentOrdinal, SeqId};
 use sequencer::{Clock, Record, SequencerOptions, Shard};
+use skein_state::state::MergedSpan;
 use skein_test_support::wait_for;
 
 use crate::world::{ManualClock, World, id_at, options, text_with_id, wait_for_compaction};
@@ -111,7 +112,8 @@ async fn reads_are_unchanged_by_merges_and_restarts() {
         let (stored_now, layout_now) = told(&story);
         // The leader may have asked for another merge in the meantime, which replaces the spans that it covers.
         let asked = layout.spans().iter().map(|span| span.asked_at).max();
-        let (old, new) = layout_now.spans().iter().partition::<Vec<_>, _>(|span| Some(span.asked_at) <= asked);
+        let is_old = |span: &&MergedSpan| Some(span.asked_at) <= asked;
+        let (old, new) = layout_now.spans().iter().partition::<Vec<&MergedSpan>, _>(is_old);
         let is_replaced = |first| new.iter().any(|span| (span.first..=span.last).contains(&first));
         let kept = Vec::from_iter(layout.spans().iter().filter(|span| !is_replaced(span.first)));
         assert_eq!((stored_now, old), (stored, kept), "round {round}");
