@@ -80,6 +80,8 @@ pub struct SharedState {
     pub without_receipts: bool,
     /// Whether an update is scheduled that tells the client the latest seq_ids of its conversations.
     pub heads_scheduled: bool,
+    /// Whether to free the output buffers once they are written, because a room's next batch is long in coming.
+    pub(crate) frees_buffers: bool,
     /// The shards that the connection followed when it was closed.
     shards_to_leave: Box<[ShardId]>,
     /// Bytes that the connection's I/O task has picked up but not yet written to the socket.
@@ -375,6 +377,9 @@ impl Connection {
         debug_assert!(empty.is_empty());
         let mut shared = self.shared.lock();
         std::mem::swap(&mut shared.out, empty);
+        if shared.frees_buffers && empty.is_empty() {
+            (shared.frees_buffers, shared.out, *empty) = (false, BytesMut::new(), BytesMut::new());
+        }
         shared.writing = empty.len();
         shared.count(&self.budget);
         let mut orders =
@@ -538,6 +543,19 @@ mod tests {
         let woken = Arc::new(WakeCounter::default());
         connection.register_waker(&Waker::from(Arc::clone(&woken)));
         woken
+    }
+
+    #[test]
+    fn buffers_are_freed_on_request_once_their_output_is_written() {
+        for frees_buffers in [false, true] {
+            let (connection, mut writing) = (connection(), BytesMut::new());
+            connection.update(|shared| (shared.out, shared.frees_buffers) = (BytesMut::zeroed(4096), frees_buffers));
+            connection.collect(&mut writing);
+            assert_eq!(writing.len(), 4096);
+            writing.clear();
+            connection.collect(&mut writing);
+            assert_eq!(writing.capacity() + connection.shared.lock().out.capacity() == 0, frees_buffers);
+        }
     }
 
     #[test]

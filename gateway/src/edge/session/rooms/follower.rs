@@ -172,8 +172,10 @@ impl Follower {
             let (connection, position) = (&viewer.connection, &mut viewer.position);
             let user = connection.identity().map(|who| who.user);
             let terms = Terms { user, is_shed, queue_bytes_max: connection.queue_limit_bytes() };
-            let queued =
-                connection.queue(WakeUrgency::InTurn, |shared| position.advance(batches, terms, &mut shared.out));
+            let queued = connection.queue(WakeUrgency::InTurn, |shared| {
+                shared.frees_buffers = true;
+                position.advance(batches, terms, &mut shared.out)
+            });
             if let Some((result, due)) = queued {
                 wakeups.wake_or_defer(connection, due);
                 ended.extend(result.err().map(|fault| (id, fault)));
