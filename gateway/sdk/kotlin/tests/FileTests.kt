@@ -80,7 +80,7 @@ val fileTests = listOf(
     },
 )
 
-private fun smallJpeg(): ByteArray {
+fun smallJpeg(): ByteArray {
     val picture = BufferedImage(64, 48, BufferedImage.TYPE_INT_RGB)
     return ByteArrayOutputStream().also { ImageIO.write(picture, "jpeg", it) }.toByteArray()
 }

@@ -2,13 +2,18 @@
 
 package skein.tests
 
+import kotlinx.coroutines.flow.collect
 import kotlinx.coroutines.flow.first
 import skein.GroupChanges
 import skein.GuestOptions
+import skein.OutgoingFile
 import skein.OutgoingMessage
+import skein.OutgoingThumbnail
 import skein.RoomAudience
+import skein.downloadFlow
 import skein.guestRoomFlow
 import skein.roomFlow
+import kotlin.test.assertContentEquals
 import kotlin.test.assertEquals
 import kotlin.test.assertNull
 
@@ -29,6 +34,15 @@ val roomTests = listOf(
         assertNull(lin.conversation(room))
         lin.recall(room, seq)
         assertEquals(seq, recalled.await().messages.single().seq)
+
+        val (jpeg, copy) = smallJpeg() to newFile()
+        val photo = newFile().apply { writeBytes(jpeg) }
+        val file = OutgoingFile(photo.path, "image/jpeg", "stage.jpg", OutgoingThumbnail(jpeg, 40, 30))
+        lin.postToRoom(room, OutgoingMessage(text = "a photo", files = listOf(file)))
+        val described = ada.awaitText(room, "a photo").files.single()
+        assertEquals("stage.jpg" to 40, described.name to described.thumbnail?.width)
+        ada.downloadFlow(described.media, copy.path, room).collect()
+        assertContentEquals(jpeg, copy.readBytes())
 
         ada.updateGroup(room, GroupChanges(watching = RoomAudience.NOBODY))
         assertRefused("no_such_conversation") { lin.roomFlow(room).first() }

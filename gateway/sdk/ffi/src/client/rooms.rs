@@ -21,7 +21,7 @@ impl SkeinClient {
     }
 
     /// Posts to a room as a watcher, and returns the message's `seq` once the server has it. The message is not queued,
-    /// so it needs a connection and cannot have `files`. If that connection is lost, the call waits for the next one.
+    /// so it needs a connection. If that is lost once the `files` are uploaded, the call waits for the next one.
     /// Cancelling it then does not stop the message.
     #[uniffi::method(default(cancellation = None))]
     pub async fn post_to_room(
@@ -31,18 +31,16 @@ impl SkeinClient {
         cancellation: Option<Arc<Cancellation>>,
     ) -> Result<i64, SkeinError> {
         let (group, mut draft) = (parse_conversation(&room)?, message);
-        if !draft.files.is_empty() {
-            return Err(SkeinError::invalid("message", "has files, which only a member can send"));
-        }
         let root = draft.thread.map(parse_seq).transpose()?.unwrap_or_default();
         // The store does not have the quoted message.
         let quoted = draft.reply_to.take().map(parse_seq).transpose()?;
         let posted = self.device.run(move |device| {
             unless_cancelled(cancellation, async move {
-                let room = device.connected_client().await?.open_room(group);
-                let (mut message, _) = device.read(move |view| compose(view, group, draft)).await?;
+                let client = device.connected_client().await?;
+                let (message, files) = device.read(move |view| compose(view, group, draft)).await?;
+                let mut message = client.upload_for_room(message, files).await?;
                 message.extras.reply_to = quoted.map(|seq| Quote { seq_id: seq.0, ..Quote::default() });
-                Ok(signed(room.post(message, root).await?.seq_id.0))
+                Ok(signed(client.open_room(group).post(message, root).await?.seq_id.0))
             })
         });
         posted.await
