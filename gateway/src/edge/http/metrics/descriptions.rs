@@ -125,7 +125,7 @@ fn describe_abuse_metrics() {
     describe_counter!("skein_requests_shed_total", "Requests dropped or deferred under overload, in favour of sends");
     describe_gauge!("skein_room_viewers", "Connections that watch at least one room");
     describe_counter!("skein_room_reads_total", "Times that the gateway read a room for all of its viewers");
-    describe_counter!("skein_room_records_total", "Records that those reads returned or skipped");
+    describe_counter!("skein_room_records_total", "Records of rooms that the gateway read or skipped");
 }
 
 fn describe_shard_metrics() {

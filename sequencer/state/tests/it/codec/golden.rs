@@ -138,7 +138,7 @@ fn every_command_requires_its_expected_format_level() {
             26 if matches!(&command, Command::Redact(step) if matches!(**step, Redaction::Changes { .. } | Redaction::SentGreeting { .. })) => {
                 Level::ELEVENTH
             }
-            216..=219 | 249 => Level::ELEVENTH,
+            173 | 216..=219 | 249 => Level::ELEVENTH,
             26 => Level::SECOND,
             220 => Level::EIGHTH,
             130..=132 => Level::THIRD,
