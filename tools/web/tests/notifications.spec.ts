@@ -86,6 +86,30 @@ test("a notification is raised once across tabs, and goes when it is read or rec
   expect(await listRaised()).toEqual(["alice: the code is 4711", "carol: lunch?"]);
 });
 
+test("a muted chat notifies only of the replies in the user's own threads", async ({ server, signIn }) => {
+  const [aliceApi, bobApi, carolApi] = await Promise.all([
+    server.signIn("alice"),
+    server.signIn("bob"),
+    server.signIn("carol"),
+  ]);
+  const [conversation, withCarol] = [await aliceApi.openDirect("bob"), await carolApi.openDirect("bob")];
+  const [hers, his] = [await aliceApi.send(conversation, "news"), await bobApi.send(conversation, "a question")];
+  await bobApi.call("conversation.set", { conversation, muted_until_ms: Date.now() + 3_600_000 });
+  await carolApi.send(withCarol, "hello");
+  const bob = await signIn("bob", ALLOWED);
+  await bob.openChat("carol");
+  await acceptOffer(bob);
+  await bob.openTab("Settings");
+  await expect(bob.page.getByRole("switch", { name: "Notifications" })).toBeChecked();
+  const listRaised = await recordNotifications(bob.page);
+
+  await aliceApi.send(conversation, { content: "more news", extras: { thread: hers } });
+  await aliceApi.send(conversation, { content: "the answer", extras: { thread: his } });
+  await aliceApi.send(conversation, "an aside");
+  await expect.poll(() => listNotifications(bob.page)).toEqual(["alice: the answer"]);
+  expect(await listRaised()).toEqual(["alice: the answer"]);
+});
+
 test("the browser subscribes to Web Push, follows a new key, and unsubscribes", async ({
   server,
   service,

@@ -3,7 +3,17 @@
 // Invariant: a notification stays only while its message is unread and exists.
 
 import { effect, signal, untracked } from "@preact/signals";
-import { fromHex, isImported, isMessage, streamStateOf, targetOf, textOf, toHex, type proto } from "skein-client";
+import {
+  fromHex,
+  isImported,
+  isMessage,
+  streamStateOf,
+  targetOf,
+  textOf,
+  threadOf,
+  toHex,
+  type proto,
+} from "skein-client";
 import { isMuted, readText, unwrapSystemMessage } from "skein-client/view";
 import { t } from "../i18n/index.ts";
 import type { Account } from "../model/account.ts";
@@ -17,6 +27,8 @@ import { describeSender, summarize } from "./describe.ts";
 
 /** How many conversations can notify at once after a time without a connection. */
 const WAITING_MAX = 10;
+/** How many of a thread's newest replies are searched for one of the user's. */
+const THREAD_REPLIES_MAX = 200;
 
 /** Returns a function that stops the alerts. */
 export function startAlerts(account: Account): () => void {
@@ -54,8 +66,11 @@ function watchMessages(account: Account): () => void {
         (other) => !isHere(other) || (targetOf(other) ?? other.seqId) !== record.recalled?.seqId,
       );
     } else if (started && message && !message.removed && message.sender !== me) {
-      if (isSilent(account, message) && !isWatched(message)) return;
-      waiting.value = [...waiting.value.filter((other) => !isHere(other)), message].slice(-WAITING_MAX);
+      const wait = () => {
+        waiting.value = [...waiting.value.filter((other) => !isHere(other)), message].slice(-WAITING_MAX);
+      };
+      if (!isSilent(account, message) || isWatched(message)) wait();
+      else isInOwnThread(account, message).then((isOwn) => isOwn && wait(), console.debug);
     }
   }
   const stopRecords = session.on("record", onRecord);
@@ -93,7 +108,10 @@ async function alertOfMessage(account: Account, message: proto.Record): Promise<
   const { conversation: id, sender, seqId } = message;
   const conversation = toHex(id);
   const isOpen = attentive.value && route.value.conversation === conversation;
-  const isWanted = !isWatched(message) && !isSilent(account, message) && notificationsOn();
+  const isWanted =
+    !isWatched(message) &&
+    notificationsOn() &&
+    (!isSilent(account, message) || (await isInOwnThread(account, message)));
   await prepareParsers(readText(message), account.people.isBot(sender));
   const body = t().labelled(describeSender(account, sender, id), summarize(account, message));
   if (isOpen) announce(body);
@@ -140,6 +158,15 @@ function isWatched(message: proto.Record): boolean {
 function isSilent({ conversations, me }: Account, { conversation, extras }: proto.Record): boolean {
   const row = conversations.row(toHex(conversation));
   return row !== undefined && isMuted(row) && !extras?.mentionsAll && !extras?.mentions.includes(me);
+}
+
+/** Whether the message is a reply in a thread in which the user has written. It then notifies in a muted chat too. */
+async function isInOwnThread({ session, me }: Account, message: proto.Record): Promise<boolean> {
+  const thread = threadOf(message);
+  if (!thread) return false;
+  const query = { before: message.seqId, limit: THREAD_REPLIES_MAX };
+  const { root, records } = await session.thread(message.conversation, thread, query);
+  return [root, ...records].some((record) => record?.sender === me && !record.removed);
 }
 
 function withWorker(use: (worker: ServiceWorkerRegistration) => Promise<void>): void {
