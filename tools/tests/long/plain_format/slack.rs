@@ -87,6 +87,19 @@ fn an_export_is_imported_and_a_later_one_tops_it_up() {
 }
 
 #[test]
+fn a_later_export_recalls_a_root_that_was_deleted_since() {
+    let (node, mut entries) = (TestNode::new(), export("", "swans"));
+    import_zip(&node, &entries).done();
+    for (day, ts) in [("birds/2019-03-01.json", "1551434400.000100"), ("D1/2019-03-01.json", "1551434400.000400")] {
+        let tombstone = json!([{"type": "message", "subtype": "tombstone", "user": "USLACKBOT", "ts": ts}]);
+        entries.iter_mut().find(|(name, _)| name == day).unwrap().1 = tombstone.to_string().into_bytes();
+    }
+    import_zip(&node, &entries).done();
+    assert_eq!(column(&messages(&node, "ben", "birds"), "text"), ["swans"]);
+    assert!(!format!("{:?}", run_as(&node, "ann", &["history", "--with", "ben"])).contains("psst"));
+}
+
+#[test]
 fn a_zip_file_that_is_no_export_or_exceeds_its_bounds_is_refused() {
     let node = TestNode::new();
     for (name, content, cause) in [

@@ -23,6 +23,19 @@ fn replies_join_their_root_in_the_same_run_and_in_a_later_one() {
 }
 
 #[test]
+fn a_reply_to_a_deleted_reply_stays_in_the_thread() {
+    let (node, header) = (TestNode::new(), "conversation,sender,id,sent_at,text,thread,deleted\n");
+    let rows = "g,ann,a,1500000000,root,,\ng,ben,b,1500000001,,a,true\ng,ann,c,1500000002,one,b,\n";
+    import(&node, [header, rows, "g,ben,d,1500000003,two,c,\n"].concat(), &["--live"]).done();
+    assert_eq!(first_thread(&node, "ben", "g"), ["one", "two"]);
+
+    // The deleted line has lost its sender.
+    let later = "g,,d,1500000003,,c,true\ng,ben,e,1500000004,three,d,\n";
+    import(&node, [header, rows, later].concat(), &["--live"]).done();
+    assert_eq!(first_thread(&node, "ben", "g"), ["one", "three"]);
+}
+
+#[test]
 fn a_root_that_is_not_earlier_is_refused() {
     let node = TestNode::unstarted(tempfile::tempdir().unwrap());
     let rows = "g,ben,b,1500000000,early,a\ng,ann,a,1500000009,root,\n";

@@ -23,6 +23,7 @@ pub fn resolve(db: &Connection) -> Result<()> {
         sort_messages,
         resolve_repeated_messages,
         check_threads,
+        flatten_threads,
         resolve_repeated_definitions,
         resolve_references,
         check_files,
@@ -157,6 +158,22 @@ fn check_threads(db: &Connection) -> Result<()> {
         "SELECT r.rowid, 'thread: the root ' || json_quote(r.thread) || ' is not earlier than this message'
          FROM messages r CROSS JOIN messages m ON m.id = r.thread AND m.conversation = r.conversation
          WHERE r.thread NOT NULL AND m.rowid > r.rowid",
+    )
+}
+
+/// Gives a reply to a reply the root of their thread, because the destination may lack the reply in between.
+fn flatten_threads(db: &Connection) -> Result<()> {
+    db.execute_batch(
+        "CREATE TABLE nested (reply INTEGER PRIMARY KEY, parent INTEGER);
+         INSERT OR IGNORE INTO nested SELECT r.rowid, p.rowid
+         FROM messages r CROSS JOIN messages p ON p.id = r.thread AND p.conversation = r.conversation
+         WHERE r.thread NOT NULL AND p.thread NOT NULL;
+         CREATE INDEX nested_by_parent ON nested (parent);
+
+         WITH RECURSIVE chain (row, root) AS (
+             SELECT rowid, thread FROM messages WHERE rowid IN (SELECT parent FROM nested EXCEPT SELECT reply FROM nested)
+             UNION ALL SELECT reply, root FROM chain CROSS JOIN nested ON parent = row
+         ) UPDATE messages SET thread = root FROM chain WHERE messages.rowid = row;",
     )
 }
 

@@ -26,7 +26,9 @@ impl Planner<'_> {
         message: &Message,
     ) -> Result<Verdict> {
         let Stored { seq, ordinal, .. } = stored;
-        if stored.sender != sender || time.is_some_and(|time| time != stored.time) {
+        // Many systems forget who sent a deleted message.
+        let is_known_by_time = message.is_deleted && time.is_some();
+        if (stored.sender != sender && !is_known_by_time) || time.is_some_and(|time| time != stored.time) {
             return Ok(Verdict::LeaveOut(
                 "its id was imported with another sender or time; for the ids of another system, use --source",
             ));
@@ -35,7 +37,7 @@ impl Planner<'_> {
             return Ok(Verdict::Present);
         }
         if message.is_deleted {
-            return self.change("a deletion", &[], sender, PlainContent::Recall { seq, ordinal });
+            return self.change("a deletion", &[], stored.sender, PlainContent::Recall { seq, ordinal });
         }
         let imported = self.scratch.change(self.timeline.number, Topic::Text(seq))?.checksum.unwrap_or(stored.checksum);
         if imported == Imports::checksum(message.text.as_bytes()) {

@@ -220,12 +220,14 @@ impl Reader<'_> {
         if NOTICES.iter().any(|notice| subtype.starts_with(notice)) {
             return Ok(());
         }
+        if subtype == "tombstone" {
+            return self.add_deletion(line, channel, is_direct, message.ts.as_deref());
+        }
         let sender =
             message.user.take().or(message.comment.take().and_then(|comment| comment.user)).or(message.bot_id.take());
         let may_write = |user: &String| !is_direct || channel.members.contains(user);
-        if subtype == "tombstone" || (is_direct && !sender.as_ref().is_some_and(may_write)) {
-            self.loader
-                .warn_once(line, "placeholders of deleted messages, and messages of apps in a 1:1, are left out");
+        if is_direct && !sender.as_ref().is_some_and(may_write) {
+            self.loader.warn_once(line, "messages of apps in a 1:1 are left out");
             return Ok(());
         }
         if let Some(id) = sender.clone() {
@@ -267,6 +269,22 @@ impl Reader<'_> {
             }
         }
         Ok(())
+    }
+
+    /// Adds what Slack leaves of a thread's deleted root. That has no author, so any member stands in.
+    fn add_deletion(&mut self, line: u64, channel: &Channel, is_direct: bool, id: Option<&str>) -> anyhow::Result<()> {
+        let (sender, recipient) = (channel.members.first(), channel.members.last().filter(|_| is_direct));
+        self.add(
+            line,
+            [
+                ("conversation", Some(&channel.id)),
+                ("id", id),
+                ("sender", sender.map(String::as_str)),
+                ("recipient", recipient.map(String::as_str)),
+                ("sent_at", id),
+                ("deleted", Some("true")),
+            ],
+        )
     }
 
     /// Attaches the files that the export holds, and returns the text with the names of the others.
