@@ -1,8 +1,8 @@
 //! Runs a node's shards in a separate directory, without networking. The storage layers below the shards work as in a
 //! real server.
 //!
-//! Invariants: a message counts as sent once its entry is durable and applied. A message refused by backpressure is
-//! sent again.
+//! Invariants: a message counts as sent once its entry is durable and applied. A message is sent again, with a new id, if
+//! backpressure refuses it, or if the fast clock has carried its id out of the dedup window.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,7 +14,9 @@ use logstore::id::{HistoryId, NodeId, ShardId, TimeMs};
 use logstore::io::Written;
 use logstore::merge::MergePolicy;
 use logstore::{Executor, Journal, JournalOptions};
-use sequencer::{Clock, Command, Effect, Outcome, Proposal, ProposalResult, Sequencer, SequencerOptions, Shard};
+use sequencer::{
+    Clock, Command, Effect, Outcome, Proposal, ProposalResult, Refusal, Sequencer, SequencerOptions, Shard,
+};
 
 use crate::Load;
 
@@ -330,8 +332,8 @@ impl InFlightSends<'_> {
         for (n, result) in numbers.iter().zip(results) {
             match result {
                 Ok(Outcome::Sent(_)) => {}
+                Ok(Outcome::Refused(Refusal::Retry)) | Err(_) => self.refused.push(*n),
                 Ok(outcome) => panic!("message {n}: {outcome:?}"),
-                Err(_) => self.refused.push(*n),
             }
         }
         if !self.refused.is_empty() {
