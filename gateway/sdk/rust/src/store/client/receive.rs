@@ -66,8 +66,9 @@ impl Worker {
         if events.iter().any(may_change_contacts) {
             self.shared.are_contacts_stale.store(true, Ordering::Relaxed);
         }
-        if events.iter().any(|event| matches!(event, Event::Reset { .. })) {
+        if events.iter().any(|event| matches!(event, Event::Reset { .. } | Event::Online { .. })) {
             self.shared.wake_send.notify_one();
+            self.shared.wake_edits.notify_one();
         }
         // A connection is published only after an `Online` event, with which the store has checked its owner.
         match events.iter().rfind(|event| matches!(event, Event::Online { .. } | Event::Offline { .. })) {

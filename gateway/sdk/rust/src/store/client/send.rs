@@ -33,7 +33,9 @@ impl Worker {
         let mut in_session = BTreeSet::new();
         loop {
             let sender = self.shared.wait_for_link().await.sender;
-            let prepare = move |store: &Store| store.prepare_unsent(in_session, BATCH_MESSAGES_MAX);
+            let link = self.shared.link.subscribe();
+            let is_online = move || link.borrow().is_some();
+            let prepare = move |store: &Store| store.prepare_unsent(in_session, BATCH_MESSAGES_MAX, is_online);
             let (batch, still_in_session) = self.shared.with_store(prepare).await?;
             in_session = still_in_session;
             if batch.is_empty() {
@@ -55,7 +57,9 @@ impl Worker {
     async fn submit_edits(&self) -> Result<(), StoreError> {
         loop {
             let connection = self.shared.wait_for_link().await.connection;
-            let Some((id, seq, edit)) = self.shared.with_store(Store::prepare_edit).await? else {
+            let link = self.shared.link.subscribe();
+            let prepare = move |store: &Store| store.prepare_edit(|| link.borrow().is_some());
+            let Some((id, seq, edit)) = self.shared.with_store(prepare).await? else {
                 self.shared.wake_edits.notified().await;
                 continue;
             };

@@ -162,11 +162,13 @@ impl Store {
     }
 
     /// Returns the first `limit` messages that are ready to be sent and are not in `submitted`. Also returns that set,
-    /// without the messages that have their outcome.
+    /// without the messages that have their outcome. Returns no message unless `is_online` holds in the transaction,
+    /// because the caller's connection may have ended while the call waited for the database.
     pub(in crate::store) fn prepare_unsent(
         &self,
         mut submitted: BTreeSet<QueueId>,
         limit: usize,
+        is_online: impl FnOnce() -> bool,
     ) -> Result<(ReadyMessages, BTreeSet<QueueId>), StoreError> {
         let sql = "SELECT id FROM queue LEFT JOIN ( \
                        SELECT conversation, min(id) AS first_upload FROM queue \
@@ -175,6 +177,9 @@ impl Store {
                    ) USING (conversation) \
                    WHERE seq_id IS NULL AND refusal IS NULL AND edit_of IS NULL AND ifnull(id < first_upload, 1)";
         self.write(|tables| {
+            if !is_online() {
+                return Ok((Vec::new(), submitted));
+            }
             let ready = BTreeSet::from_iter(tables.query_all(sql, [], |row| Ok(QueueId(row.get(0)?)))?);
             submitted.retain(|id| ready.contains(id));
             let mut batch = Vec::new();
@@ -189,12 +194,16 @@ impl Store {
         })
     }
 
-    /// Returns the first edit that is waiting, with the seq_id of its message.
-    pub(in crate::store) fn prepare_edit(&self) -> Result<Option<(QueueId, SeqId, Outgoing)>, StoreError> {
+    /// Returns the first edit that is waiting, with the seq_id of its message, if `is_online` still holds.
+    pub(in crate::store) fn prepare_edit(
+        &self,
+        is_online: impl FnOnce() -> bool,
+    ) -> Result<Option<(QueueId, SeqId, Outgoing)>, StoreError> {
         let sql =
             format!("{SELECT_QUEUED} WHERE edit_of IS NOT NULL AND seq_id IS NULL AND refusal IS NULL ORDER BY id");
         self.write(|tables| {
-            let Some((queued, _)) = tables.query_first(&sql, [], decode_queued)? else { return Ok(None) };
+            let waiting = tables.query_first(&sql, [], decode_queued)?.filter(|_| is_online());
+            let Some((queued, _)) = waiting else { return Ok(None) };
             tables.mark_as_sent(&queued)?;
             Ok(queued.edit_of.map(|seq| (queued.id, seq, queued.message)))
         })
@@ -392,4 +401,24 @@ fn decode_queued(row: &Row<'_>) -> rusqlite::Result<(QueuedMessage, bool)> {
         thread: row.get::<_, Option<u64>>(7)?.map(SeqId),
     };
     Ok((queued, row.get(4)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_stays_editable_if_the_connection_ends_before_it_is_taken() -> Result<(), StoreError> {
+        let store = Store::in_memory()?;
+        let clock = store.read(|tables| Ok(read_user_and_clock(tables.database)?.1))?;
+        let message = Outgoing::text(ConversationId::from_bytes([1; 16]), "first", clock);
+        let id = store.enqueue(&message, SeqId(0), Vec::new())?;
+
+        assert_eq!(store.prepare_unsent(BTreeSet::new(), 1, || false)?.0.len(), 0);
+        assert_eq!(store.edit_unsent(id, "second")?, QueueChange::Done);
+
+        assert_eq!(store.prepare_unsent(BTreeSet::new(), 1, || true)?.0.len(), 1);
+        assert_eq!(store.edit_unsent(id, "third")?, QueueChange::TooLate);
+        Ok(())
+    }
 }
