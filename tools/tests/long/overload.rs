@@ -20,8 +20,14 @@ use crate::support::test_node::{TestNode, client_options};
 
 /// About the smallest budget that is allowed, and the slowest sealing. A sealed message takes too little memory for two
 /// cores to exhaust a budget, so the unsealed ones have to.
-const SETTINGS: [&str; 3] =
-    ["--set=process.memory=100MiB", "--set=sequencer.seal_bytes_per_second=1MiB", "--set=process.workers=1"];
+const SETTINGS: [&str; 4] = [
+    "--set=process.memory=100MiB",
+    "--set=sequencer.seal_bytes_per_second=1MiB",
+    "--set=process.workers=1",
+    NO_RATE_LIMIT,
+];
+/// By default, a user's messages beyond 1,000 a second wait in the socket, which would hold back most of the load.
+const NO_RATE_LIMIT: &str = "--set=abuse.user_messages=off";
 /// The random bytes of a text. They do not compress, so a node seals at most 1,400 messages a second.
 const TEXT_RANDOM_BYTES: usize = 750;
 /// Over five times what a node can seal.
@@ -93,7 +99,7 @@ async fn overload_for_five_minutes(servers: &[String]) {
 fn start_cluster() -> (TestCluster, Vec<String>) {
     let settings = SETTINGS.map(str::to_owned).into();
     let mut cluster = TestCluster::builder().shards(3).tls().cores(|_| true).server_args(settings).start();
-    cluster.start_gateway_with(&[1, 2, 3], &["--dev"]);
+    cluster.start_gateway_with(&[1, 2, 3], &["--dev", NO_RATE_LIMIT]);
     let nodes = [3, 2, 1].map(|node| cluster.clients(node).to_owned());
     let servers = [cluster.env.listen.clone()].into_iter().chain(nodes).collect();
     (cluster, servers)
