@@ -30,7 +30,7 @@ export type Change =
   /** The next record of its conversation. `isEcho` means that it was built from the ack of an own message. */
   | { type: "record"; record: proto.Record; isFirst: boolean; isEcho: boolean }
   /** Records that follow a gap which begins at `gapFrom`, and which the server cannot read. */
-  | { type: "afterGap"; conversation: Uint8Array; gapFrom: bigint; records: proto.Record[] }
+  | { type: "afterGap"; conversation: Uint8Array; gapFrom: bigint; records: proto.Record[]; isJoined: boolean }
   /** A page of history that ends where the span began, read while the span ended at `spanLast`. */
   | { type: "older"; key: string; records: proto.Record[]; first: bigint; spanFirst: bigint; spanLast: bigint }
   /** The server returns none of these records, which follow the last one. */
@@ -137,8 +137,9 @@ export class Batch {
     await this.#reportTarget(stored, record);
   }
 
-  async #storeAfterGap({ conversation, gapFrom, records }: Change & { type: "afterGap" }): Promise<void> {
+  async #storeAfterGap({ conversation, gapFrom, records, isJoined }: Change & { type: "afterGap" }): Promise<void> {
     const stored = await this.#load(conversation);
+    if (!isJoined) await stored.widenGap(records[0]?.seqId ?? 0n);
     await stored.storeAfterGap(gapFrom, records, this.nowMs);
     if (!stored.row) this.staleRows.add(stored.key);
     const gapBefore = stored.span?.gapBefore;

@@ -104,6 +104,11 @@ export class StoredConversation {
     await this.#findGap(span);
   }
 
+  /** Drops the records between the gap and `before`, so that a conversation never has a second gap. */
+  async widenGap(before: bigint): Promise<void> {
+    if (this.span?.gapBefore && this.span.gapBefore < before) await this.remove(this.span.last + 1n, before - 1n);
+  }
+
   /** Extends the span over records that the server does not return. */
   skip(fromSeq: bigint, toSeq: bigint): void {
     if (!this.span || this.span.last + 1n < fromSeq) return;

@@ -66,6 +66,12 @@ export async function readPage(
   };
 }
 
+/** The `seqId` of the last record that is stored after a damaged part of the history, or 0. */
+export async function lastAfterGap(transaction: Transaction, key: string): Promise<bigint> {
+  const { records: newest, gapBefore } = await readPage(transaction, key, SEQ_MAX, 1);
+  return (gapBefore && newest[0]?.seqId) ?? 0n;
+}
+
 /** The texts of a message that the server searches too: its content and its preview, depending on its kind. */
 function searchedTexts(record: proto.Record): string[] {
   const [kind, preview] = [record.edited?.kind ?? record.kind, record.extras?.preview ?? ""];

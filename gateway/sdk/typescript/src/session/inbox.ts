@@ -245,24 +245,23 @@ export class Inbox {
     gap.dueMs = nowMs + Math.max(error.retryAfterMs, backoffMs(gap.failures, chance, READ_BACKOFF_MS_MAX));
   }
 
-  /** Returns the newest records of a damaged conversation as a range to read, if its head has moved. */
+  /** Returns the range of a damaged conversation whose end is to be read, if its head has moved. */
   takeTail(): Fill | undefined {
     for (const gap of this.#gaps.values()) {
       const { key, next, head } = gap.position;
       if (!gap.tail || gap.tail.triedTo >= head) continue;
       gap.tail.triedTo = head;
-      const fromSeq = max(max(next, gap.tail.readTo + 1n), head - NEWEST_RECORDS + 1n);
-      return { conversation: fromHex(key), fromSeq, toSeq: head, gap };
+      return { conversation: fromHex(key), fromSeq: next, toSeq: head, gap };
     }
     return undefined;
   }
 
-  /** Handles what could be read of a tail, oldest first. */
-  tailRead({ conversation, gap }: Fill, records: proto.Record[]): void {
+  /** Handles what could be read of a tail, oldest first. `isJoined` is false if records are missing since the last read. */
+  tailRead({ conversation, gap }: Fill, records: proto.Record[], isJoined: boolean): void {
     const newest = records.at(-1);
     if (!newest || !gap.tail || this.#gaps.get(gap.position.key) !== gap) return;
     gap.tail.readTo = newest.seqId;
-    this.#changes.push({ type: "afterGap", conversation, gapFrom: gap.position.next, records });
+    this.#changes.push({ type: "afterGap", conversation, gapFrom: gap.position.next, records, isJoined });
   }
 
   /** After the preferred gap comes the shortest that holds back a new message, such as one that the user has sent. */

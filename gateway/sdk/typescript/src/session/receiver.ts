@@ -7,7 +7,9 @@ import { max } from "../bigint.js";
 import type { Connection } from "../connection.js";
 import { SkeinError, isInvisible, toSkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
+import { toHex } from "../ids.js";
 import type { Push } from "../operations.js";
+import { lastAfterGap } from "../replica/queries.js";
 import type { Replica } from "../replica/replica.js";
 import { Alarm, monotonicMs } from "../timing.js";
 import type { Fill, Inbox } from "./inbox.js";
@@ -17,6 +19,10 @@ import { Pacer } from "./pacer.js";
 const PREVIEWS = 20;
 /** A WebSocket cannot pause reading, so a session whose store is this far behind disconnects for a while. */
 const UNCOMMITTED_CHANGES_MAX = 50_000;
+/** How many of a damaged conversation's newest records are read at first. */
+const FIRST_TAIL_RECORDS = 200n;
+/** How many are read at most to reach the ones from an earlier read. */
+const JOINING_RECORDS_MAX = 2000n;
 
 export interface ReceiverListener {
   /** These records came from the server, in any order and perhaps not for the first time. */
@@ -131,11 +137,23 @@ export class Receiver {
   async #readTail(connection: Connection, tail: Fill): Promise<void> {
     this.#isReadingTail = true;
     // After a failure, the next failed read of the gap brings another attempt.
-    const records = await readBackToDamage(connection, tail).catch(() => []);
+    const { records, isJoined } = await this.#readNewest(connection, tail).catch(() => ({
+      records: [],
+      isJoined: true,
+    }));
     this.#isReadingTail = false;
-    this.inbox.tailRead(tail, records);
+    this.inbox.tailRead(tail, records, isJoined);
     this.#advance();
     this.listener.received(records);
+  }
+
+  /** Reads back to the records that are already stored after the gap, so that no second gap opens. */
+  async #readNewest(connection: Connection, tail: Fill): Promise<{ records: proto.Record[]; isJoined: boolean }> {
+    const stored = await this.replica.read((transaction) => lastAfterGap(transaction, toHex(tail.conversation)));
+    const known = max(stored, tail.gap.tail?.readTo ?? 0n);
+    const floor = max(known, tail.toSeq - (known > 0n ? JOINING_RECORDS_MAX : FIRST_TAIL_RECORDS));
+    const { records, after } = await readBackToDamage(connection, { ...tail, fromSeq: max(tail.fromSeq, floor + 1n) });
+    return { records, isJoined: known === 0n || after <= max(known, tail.fromSeq - 1n) };
   }
 
   /** Attached rows have no preview. This is tried once, as the reply may be more than a connection lasts to carry. */
@@ -148,10 +166,14 @@ export class Receiver {
   }
 }
 
-/** Reads a range from its end until a record is damaged, and returns the records oldest first. */
-async function readBackToDamage(connection: Connection, range: Fill): Promise<proto.Record[]> {
+/** Reads a range from its end until a record is damaged. Returns the records oldest first, and the newest unread one. */
+async function readBackToDamage(
+  connection: Connection,
+  range: Fill,
+): Promise<{ records: proto.Record[]; after: bigint }> {
   const records: proto.Record[] = [];
-  for (let fromSeq = range.toSeq, size = fromSeq - range.fromSeq + 1n; size > 0n && fromSeq >= range.fromSeq;) {
+  let fromSeq = range.toSeq;
+  for (let size = fromSeq - range.fromSeq + 1n; size > 0n && fromSeq >= range.fromSeq;) {
     const toSeq = max(range.fromSeq, fromSeq - size + 1n);
     const request = { conversation: range.conversation, fromSeq, toSeq, limit: Number(size), newestFirst: true };
     try {
@@ -163,5 +185,5 @@ async function readBackToDamage(connection: Connection, range: Fill): Promise<pr
       size /= 2n;
     }
   }
-  return records.reverse();
+  return { records: records.reverse(), after: fromSeq };
 }

@@ -1,8 +1,11 @@
 //! Reads the messages that follow history which the server cannot read. The session holds their records back until the
 //! server is repaired, but the user wants to see them now.
 //!
-//! Invariant: this moves neither the session cursor nor a conversation's highest seq_id, so every record is still
-//! reported once and in order.
+//! Invariants:
+//!
+//! - This moves neither the session cursor nor a conversation's highest seq_id, so every record is still reported once
+//!   and in order.
+//! - A conversation has one gap. Messages that cannot be joined to the newer ones become a part of it.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -14,10 +17,21 @@ use skein_ids::{ConversationId, SeqId};
 use super::{SessionConnection, StoreError, Worker};
 use crate::{Connection, Error, HistoryQuery, Record, ThreadRoots};
 
-/// Maximum number of a conversation's newest records that are read at a time.
-const RECORDS_MAX: u64 = 200;
+/// The number of a conversation's newest records that are read at first.
+const FIRST_RECORDS: u64 = 200;
+/// Maximum number of records that are read to reach the ones from an earlier read.
+const JOINING_RECORDS_MAX: u64 = 2000;
 /// The pause after a read that has failed for now.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+
+/// The newest records of a conversation, as far as they can be read.
+struct Newest {
+    /// The newest record that was not read.
+    after: SeqId,
+    /// Oldest first.
+    records: Vec<Record>,
+    roots: ThreadRoots,
+}
 
 impl Worker {
     pub(super) async fn read_past_gaps(&self) -> Result<Infallible, StoreError> {
@@ -39,9 +53,12 @@ impl Worker {
             let heads = unreadable.borrow_and_update().clone();
             read_to.retain(|conversation, _| heads.contains_key(conversation));
             for (&conversation, &head) in &heads {
-                let known = read_to.get(&conversation).copied().unwrap_or_default();
-                if let Some((records, roots)) = read_newest(&connection, conversation, known, head).await {
-                    self.store_past_gap(records, roots).await?;
+                if read_to.get(&conversation) == Some(&head) {
+                    continue;
+                }
+                let known = self.shared.with_store(move |store| store.last_after_gap(conversation)).await?;
+                if let Some(newest) = read_newest(&connection, conversation, known, head).await {
+                    self.store_past_gap(newest, known).await?;
                     read_to.insert(conversation, head);
                 }
             }
@@ -53,25 +70,30 @@ impl Worker {
         }
     }
 
-    async fn store_past_gap(&self, records: Vec<Record>, roots: ThreadRoots) -> Result<(), StoreError> {
+    async fn store_past_gap(&self, newest: Newest, known: Option<SeqId>) -> Result<(), StoreError> {
+        let Newest { after, records, roots } = newest;
         if !records.is_empty() {
-            self.shared.with_store(move |store| store.apply_past_gap(&records, &roots)).await?;
+            let is_joined = known.is_none_or(|known| after <= known);
+            self.shared.with_store(move |store| store.apply_past_gap(&records, &roots, is_joined)).await?;
             self.report_refresh().await;
         }
         Ok(())
     }
 }
 
-/// Reads the records after `known`, from `head` backwards until one cannot be read, and returns them oldest first.
-/// Returns `None` if it must be tried again.
+/// Reads the records after `known`, from `head` backwards until one cannot be read. Returns `None` if it must be tried
+/// again.
 async fn read_newest(
     connection: &Connection,
     conversation: ConversationId,
-    known: SeqId,
+    known: Option<SeqId>,
     head: SeqId,
-) -> Option<(Vec<Record>, ThreadRoots)> {
+) -> Option<Newest> {
     let mut roots = ThreadRoots::default();
-    let floor = known.0.max(head.0.saturating_sub(RECORDS_MAX));
+    let floor = match known {
+        Some(known) => known.0.max(head.0.saturating_sub(JOINING_RECORDS_MAX)),
+        None => head.0.saturating_sub(FIRST_RECORDS),
+    };
     let (mut records, mut from, mut count) = (Vec::new(), head, head.0.saturating_sub(floor));
     while count > 0 {
         let to = SeqId(from.0 + 1 - count);
@@ -92,5 +114,5 @@ async fn read_newest(
         }
     }
     records.reverse();
-    Some((records, roots))
+    Some(Newest { after: from, records, roots })
 }

@@ -140,7 +140,7 @@ impl Tables<'_> {
         for mut row in self.query_all("SELECT * FROM conversations", [], decode_row)? {
             let (id, fork) = (row.state.conversation.to_bytes(), forks.get(&row.state.conversation).copied());
             let last_kept = fork.unwrap_or_default();
-            self.execute("DELETE FROM messages WHERE conversation = ?1 AND seq_id > ?2", (id, last_kept.0))?;
+            self.delete_messages_after(row.state.conversation, last_kept)?;
             if fork.is_some() {
                 row.roll_back(last_kept, self.user);
                 self.save_conversation(&row)?;

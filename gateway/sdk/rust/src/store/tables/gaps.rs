@@ -18,9 +18,28 @@ impl Store {
         })
     }
 
-    /// Stores records, in order, that the session has yet to deliver. It applies them again when it does.
-    pub(in crate::store) fn apply_past_gap(&self, records: &[Record], roots: &ThreadRoots) -> Result<(), StoreError> {
+    /// The last stored message after history that the server cannot read.
+    pub(in crate::store) fn last_after_gap(&self, conversation: ConversationId) -> Result<Option<SeqId>, StoreError> {
+        self.read(|tables| {
+            let Some(row) = tables.find_conversation(conversation)? else { return Ok(None) };
+            let last = tables.messages_before(conversation, SeqId(u64::MAX), 1)?.pop();
+            Ok(last.map(|message| message.seq_id).filter(|last| *last > row.highest))
+        })
+    }
+
+    /// Stores a conversation's records, in order, that the session has yet to deliver. It applies them again when it
+    /// does. Unless they join those that are stored after the gap, the gap grows over those.
+    pub(in crate::store) fn apply_past_gap(
+        &self,
+        records: &[Record],
+        roots: &ThreadRoots,
+        is_joined: bool,
+    ) -> Result<(), StoreError> {
         self.write(|tables| {
+            if let Some(first) = records.first().filter(|_| !is_joined) {
+                let highest = tables.find_or_new_conversation(first.conversation)?.highest;
+                tables.delete_messages_after(first.conversation, highest)?;
+            }
             for record in records {
                 let mut row = tables.find_or_new_conversation(record.conversation)?;
                 if record.seq_id > row.highest {

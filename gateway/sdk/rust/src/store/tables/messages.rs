@@ -211,6 +211,11 @@ impl Tables<'_> {
         self.execute("DELETE FROM messages WHERE conversation = ?1 AND seq_id = ?2", (conversation.to_bytes(), seq.0))
     }
 
+    pub(super) fn delete_messages_after(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
+        self.note_message_change(conversation);
+        self.execute("DELETE FROM messages WHERE conversation = ?1 AND seq_id > ?2", (conversation.to_bytes(), seq.0))
+    }
+
     /// Notes a change to a history, which can also change the conversation's preview and unread counts.
     pub(super) fn note_message_change(&self, conversation: ConversationId) {
         let mut changed = self.changed();
@@ -253,7 +258,12 @@ impl Tables<'_> {
         self.query_all(sql, (id.to_bytes(), seq.0), decode_record)
     }
 
-    fn messages_before(&self, id: ConversationId, seq: SeqId, limit: u32) -> Result<Vec<Record>, StoreError> {
+    pub(super) fn messages_before(
+        &self,
+        id: ConversationId,
+        seq: SeqId,
+        limit: u32,
+    ) -> Result<Vec<Record>, StoreError> {
         let sql = "SELECT wire FROM messages WHERE conversation = ?1 AND seq_id < ?2 AND ifnull(expires_at > ?3, 1) \
                    ORDER BY seq_id DESC LIMIT ?4";
         let params = (id.to_bytes(), seq.0.min(SEQ_ID_MAX), self.now.0, limit);
