@@ -68,9 +68,10 @@ fn strip_quotes_of_gone_messages<'a>(
     }
 }
 
-/// Removes the quoted text from a reply to a message before `first`.
+/// Removes the quoted text and its author from a reply to a message before `first`.
 pub(super) fn strip_quote_before(answer: &mut Record, first: SeqId) {
-    if let Some(body) = without_quoted_text(answer.head.kind, &answer.body, &|seq| seq < first) {
+    let bare = |quote: Quote| (quote.seq_id < first.0).then(|| Quote { seq_id: quote.seq_id, ..Quote::default() });
+    if let Some(body) = with_changed_quote(answer.head.kind, &answer.body, &bare) {
         answer.body = body;
     }
 }
@@ -98,18 +99,22 @@ fn quoted_seq(record: &Record) -> Option<SeqId> {
 /// If the body quotes a message that was removed, returns the body without the quoted text. Returns `None` if the body
 /// needs no change.
 fn without_quoted_text(kind: RecordKind, body: &[u8], is_gone: &dyn Fn(SeqId) -> bool) -> Option<Bytes> {
+    let without_text = |quote: Quote| {
+        (!quote.preview.is_empty() && is_gone(SeqId(quote.seq_id))).then(|| Quote { preview: String::new(), ..quote })
+    };
+    with_changed_quote(kind, body, &without_text)
+}
+
+/// Returns the body with the quote that `change` makes of its own, or `None` if there is none.
+fn with_changed_quote(kind: RecordKind, body: &[u8], change: &dyn Fn(Quote) -> Option<Quote>) -> Option<Bytes> {
     if kind == RecordKind::EDIT {
         let edit = EditBody::decode(body)?;
-        let content = without_quoted_text(edit.kind, edit.content, is_gone)?;
+        let content = with_changed_quote(edit.kind, edit.content, change)?;
         return Some(EditBody { seq: edit.seq, kind: edit.kind, content: &content }.encode());
     }
     let (extras, content) = split(kind, body);
-    let quote = QuoteOnlyExtras::decode(extras).ok()?.reply_to?;
-    if quote.preview.is_empty() || !is_gone(SeqId(quote.seq_id)) {
-        return None;
-    }
-    let extras = replace_quote(extras, &Quote { preview: String::new(), ..quote })?;
-    Some(join(&extras, content))
+    let quote = change(QuoteOnlyExtras::decode(extras).ok()?.reply_to?)?;
+    Some(join(&replace_quote(extras, &quote)?, content))
 }
 
 /// Replaces the quote in a message's encoded metadata (`extras`). Fields that this version does not know are preserved.

@@ -189,23 +189,39 @@ async fn a_watch_outlasts_its_core_and_accounts_for_every_record_of_a_fast_room(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bot_writes_to_a_room_only_as_a_member() {
+async fn a_bot_reads_and_writes_a_room_only_as_a_member() {
     let (dir, listen) = (tempfile::tempdir().unwrap(), reserve_port());
     let core = node(dir.path(), listen).await;
     let (gateway, token) = (gateway_with(vec![listen], |_| {}).await, register(&core, "ada").await.access_token);
     let bot = post(&core, "bot.create", &token, json!({"name": "helper"})).await.json["user"].take();
-    let key = post(&core, "bot.key", &token, json!({"bot": bot, "scopes": ["send"]})).await.json["api_key"].take();
+    let key =
+        post(&core, "bot.key", &token, json!({"bot": bot, "scopes": ["read", "send", "groups"]})).await.json["api_key"]
+            .take();
     let login = post(&core, "bot.login", "", json!({"api_key": key})).await.json;
     let mut owner = Raw::signed_in(&core, &token).await;
     for (members, refusals) in [(vec![], vec![Code::NotMember]), (vec![bot.as_str().unwrap().parse().unwrap()], vec![])]
     {
-        let room = owner.new_room(USERS, &members).await;
+        let (room, is_member) = (owner.new_room(USERS, &members).await, !members.is_empty());
         for server in [core.client_addr(), gateway.client_addr()] {
-            let sent =
-                Raw::greeted(server, login["access_token"].as_str().unwrap()).await.send_texts(&room, &["beep"]).await;
+            let mut connection = Raw::greeted(server, login["access_token"].as_str().unwrap()).await;
+            let sent = connection.send_texts(&room, &["beep"]).await;
             let codes = sent.refusals.iter().map(|refusal| code_of(refusal.error.as_ref().unwrap()));
             assert_eq!(Vec::from_iter(codes), refusals);
+            assert_eq!(connection.watch(&room, 0).await.err(), refusals.first().copied());
         }
+
+        let leave = proto::LeaveGroup { conversation: room.clone(), request_id: new_id() };
+        let mut connection = Raw::greeted(core.client_addr(), login["access_token"].as_str().unwrap()).await;
+        assert_eq!(connection.call::<proto::GroupReply>(Operation::LeaveGroup, &leave).await.is_ok(), is_member);
+        let seq_id = owner.send_texts(&room, &["for people"]).await.seq_ids[0];
+        let all = proto::History { conversation: room.clone(), ..Default::default() };
+        let history = connection.call::<proto::HistoryReply>(Operation::History, &all).await.unwrap_or_default();
+        assert_eq!(texts(&history.records).pop(), is_member.then(|| "beep".into()));
+        let thread = proto::History { thread: seq_id, ..all };
+        assert!(connection.call::<proto::HistoryReply>(Operation::History, &thread).await.is_err());
+        let versions = proto::ListVersions { conversation: room, seq_id, from_seq: 0 };
+        let refused = connection.call::<proto::HistoryReply>(Operation::ListVersions, &versions).await.unwrap_err();
+        assert_eq!(code_of(&refused), Code::NotMember);
     }
     gateway.drain().await;
     core.drain().await;

@@ -294,6 +294,7 @@ impl Messages {
         if !shard.read_linearizable(sees).await?.ok_or_else(no_such_conversation)? {
             return Err(no_such());
         }
+        self.core.check_reader_is_no_watching_bot(user, conversation).await?;
         as_message(shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().ok_or_else(no_such)?)
     }
 

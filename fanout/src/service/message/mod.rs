@@ -1,5 +1,6 @@
 //! Sending and reading messages.
 
+mod bots;
 pub(super) mod changes;
 pub(super) mod forward;
 mod reaction_batch;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 
 use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, SeqId, UserId};
-use sequencer::state::Upkeep;
+use sequencer::state::{StateView, Upkeep, Viewer};
 use sequencer::{BucketOwner, Record, Stored};
 
 use super::conversation::direct::OpenDirectCache;
@@ -149,6 +150,41 @@ pub(super) async fn unedited_history(
     Ok(read_unedited(core, reader, query).await?.0)
 }
 
+/// What one reader can see of a conversation.
+struct View {
+    head: SeqId,
+    visible: VisibleRecords,
+    upkeep: Option<Arc<Upkeep>>,
+    has_paged_hidden: bool,
+    is_watcher: bool,
+}
+
+impl View {
+    /// A bot sees only what it has seen as a member.
+    async fn read(core: &ServiceContext, id: ConversationId, reader: UserId) -> Result<View, RequestError> {
+        let shard = core.shard_of(id);
+        let now = shard.now();
+        let view = shard.read_linearizable(|state| View::of(state, id, &state.viewer(id, reader, now)?)).await?;
+        let view = view.ok_or_else(no_such_conversation)?;
+        if !view.is_watcher || !core.is_bot(reader).await? {
+            return Ok(view);
+        }
+        let as_member = shard.look(|state| View::of(state, id, &Viewer::of_member(state.member(id, reader)?)));
+        Box::pin(as_member).await?.ok_or_else(no_such_conversation)
+    }
+
+    fn of(state: &StateView<'_>, id: ConversationId, viewer: &Viewer<'_>) -> Option<View> {
+        let row = state.conversation(id)?;
+        Some(View {
+            head: VisibleRecords::newest_known_seq(viewer, row.last_seq),
+            visible: VisibleRecords::of(viewer, row.last_seq).from(row.floor().before).without(viewer.hidden()),
+            upkeep: row.upkeep.clone(),
+            has_paged_hidden: viewer.paged_hidden().is_some(),
+            is_watcher: viewer.watched_from().is_some(),
+        })
+    }
+}
+
 /// Also returns the conversation's optional state.
 async fn read_unedited(
     core: &ServiceContext,
@@ -157,20 +193,7 @@ async fn read_unedited(
 ) -> Result<(HistoryPage, Option<Arc<Upkeep>>), RequestError> {
     parse_conversation_id(query.conversation)?;
     let shard = core.shard_of(query.conversation);
-    let now = shard.now();
-    let seen = shard.read_linearizable(|state| {
-        let row = &state.viewer(query.conversation, reader, now).ok_or_else(no_such_conversation)?;
-        let conversation = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
-        let seen =
-            VisibleRecords::of(row, conversation.last_seq).from(conversation.floor().before).without(row.hidden());
-        Ok::<_, RequestError>((
-            VisibleRecords::newest_known_seq(row, conversation.last_seq),
-            seen,
-            conversation.upkeep.clone(),
-            row.paged_hidden().is_some(),
-        ))
-    });
-    let (head, visible, upkeep, has_paged_hidden) = seen.await??;
+    let View { head, visible, upkeep, has_paged_hidden, .. } = View::read(core, query.conversation, reader).await?;
     #[cfg(feature = "plants")]
     let (head, visible) = stale_read::stale_snapshot(reader, query.conversation, (head, visible));
     let wanted = visible_query_range(&query, &visible, core.limits.history_span)?;

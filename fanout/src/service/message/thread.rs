@@ -32,6 +32,7 @@ impl Messages {
     pub async fn thread(&self, reader: UserId, root: SeqId, query: HistoryQuery) -> Result<ThreadPage, RequestError> {
         let (core, conversation) = (&*self.core, query.conversation);
         let mut root_page = read_root(core, reader, conversation, root).await?;
+        core.check_reader_is_no_watching_bot(reader, conversation).await?;
         let shard = core.shard_of(conversation);
         let summary = threads::summary(shard, (conversation, reader), root).await?;
         if summary.count == 0 {

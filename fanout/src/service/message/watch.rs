@@ -7,13 +7,15 @@
 //! - Only reactions, plain changes of members, and the messages of those who are not admins are ever skipped.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::Record;
-use sequencer::state::{Audience, MembershipBody, Role, SYSTEM_USER, StateView};
+use sequencer::state::{Audience, MemberRow, MembershipBody, OpenPeriod, Role, SYSTEM_USER, StateView};
 use skein_model::{FIXED_LIMITS, GroupSet, RoomSet};
 
+use super::bots::bot_is_no_member;
 use super::{HistoryPage, HistoryQuery, Messages, PAGE_BYTES, history, page_record_limit};
 use crate::service::group::check_not_banned;
 use crate::service::{no_such_conversation, parse_conversation_id};
@@ -25,6 +27,7 @@ const LAST_RECORDS_READABLE_MS: u64 = 60_000;
 const READ_RECORDS_MAX: u64 = FIXED_LIMITS.watch_resume_records as u64;
 /// Maximum number of records in one page that must not be skipped.
 const ESSENTIAL_RECORDS_MAX: usize = 500;
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// A request for a room's next records.
 #[derive(Clone, Copy, Debug)]
@@ -108,6 +111,15 @@ impl Messages {
         Ok(watched)
     }
 
+    /// Like `watch`, for a watcher who is known to be a bot.
+    #[doc(hidden)]
+    pub async fn watch_as_bot(&self, bot: UserId, query: WatchQuery) -> Result<WatchedPage, RequestError> {
+        let watched = self.watch(query).await?;
+        let is_member = |state: &StateView<'_>| state.member(query.conversation, bot).is_some_and(MemberRow::is_active);
+        let is_member = self.core.shard_of(query.conversation).look(is_member).await?;
+        is_member.then_some(watched).ok_or_else(bot_is_no_member)
+    }
+
     async fn read_newest(&self, query: &WatchQuery, watched: &mut WatchedPage) -> Result<(), RequestError> {
         let (conversation, head, limit) = (query.conversation, watched.page.head, query.limit);
         let newest = HistoryQuery { conversation, from: head, to: SeqId(0), limit, newest_first: true };
@@ -155,19 +167,22 @@ impl Messages {
         Ok(())
     }
 
-    /// Fails if the room has been closed and opened again since the record `opened`.
+    /// Reads from the period that the record `opened` began. Asks for a retry if the room is opened again meanwhile.
     async fn read_for_audience(
         &self,
         query: &WatchQuery,
         range: HistoryQuery,
         opened: SeqId,
     ) -> Result<HistoryPage, RequestError> {
-        let page = history(&self.core, query.audience().reader(), range).await?;
-        let first = |state: &StateView<'_>| {
-            Some(state.conversation(query.conversation)?.room()?.period(query.audience())?.first)
-        };
-        let is_same_period = self.core.shard_of(query.conversation).look(first).await? == Some(opened);
-        is_same_period.then_some(page).ok_or_else(no_such_conversation)
+        let shard = self.core.shard_of(query.conversation);
+        let find_reader =
+            |state: &StateView<'_>| state.conversation(query.conversation)?.room()?.reader(query.audience(), opened);
+        let reader = shard.look(find_reader).await?.ok_or_else(no_such_conversation)?;
+        let page = history(&self.core, reader, range).await?;
+        if shard.look(find_reader).await? != Some(reader) {
+            return Err(RequestError::later(Code::Busy, "the room has just been opened again", RETRY_AFTER));
+        }
+        Ok(page)
     }
 
     async fn admins_among(&self, group: ConversationId, records: &[Record]) -> Result<Vec<UserId>, RequestError> {
@@ -238,7 +253,9 @@ fn empty_page(
 ) -> Result<(WatchedPage, Option<TimeMs>), RequestError> {
     let row = state.conversation(query.conversation).ok_or_else(no_such_conversation)?;
     let (room, settings) = row.room().zip(row.settings.as_ref()).ok_or_else(no_such_conversation)?;
-    let period = room.period(query.audience()).ok_or_else(no_such_conversation)?;
+    let is_unfinished = |earlier: &OpenPeriod| earlier.closed.is_some_and(|(last, _)| query.after < last);
+    let earlier = room.earlier_period(query.audience()).filter(|earlier| query.is_following && is_unfinished(earlier));
+    let period = earlier.or(room.period(query.audience())).ok_or_else(no_such_conversation)?;
     let head = match period.closed {
         None => row.last_seq,
         Some((last, at)) if query.is_following && query.after < last && now.0 < at.0 + LAST_RECORDS_READABLE_MS => last,

@@ -4,7 +4,7 @@ mod model;
 
 use bytes::Bytes;
 use fanout::service::{Outgoing, WatchQuery, WatchedPage};
-use fanout::{Code, RequestError};
+use fanout::{Code, Extras, RequestError};
 use logstore::BodyPlace;
 use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 use sequencer::{BanTerms, GroupEdited, GroupSet};
@@ -114,7 +114,10 @@ async fn a_fast_room_skips_only_ordinary_messages_and_a_gateway_reads_up_to_its_
     assert_eq!(seqs(&following(newest).await.unwrap()), [closed]);
     assert_eq!(following(closed).await.unwrap_err().code, Code::NoSuchConversation);
     let again = world.set_room(ann, room, Watching::Anyone).await;
-    assert_eq!(following(newest).await.unwrap_err().code, Code::NoSuchConversation);
+    assert_eq!(seqs(&following(newest).await.unwrap()), [closed]);
+    for after in [SeqId(1), closed, closed.next()] {
+        assert_eq!(following(after).await.unwrap_err().code, Code::NoSuchConversation);
+    }
     let watched = world.watch(query(room, None, newest)).await.unwrap();
     assert_eq!((seqs(&watched), watched.is_restart), (vec![again], true));
 }
@@ -168,4 +171,19 @@ async fn a_former_member_who_watches_learns_nothing_of_what_became_of_their_mess
         assert_eq!(world.shows(ben, room, text).await, is_shown, "{text}");
     }
     assert!(messages.history(ben, crate::messages::query(room)).await.unwrap().changes.is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reply_does_not_tell_watchers_who_wrote_a_root_from_before_the_opening() {
+    let world = World::with_threads().await;
+    let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
+    let room = world.group(ann, &[ben]).await;
+    let root = world.say(ben, room, "private").await;
+    world.set_room(ann, room, Watching::Users).await;
+    world.send_one(ann, crate::threads::reply(room, root, "public")).await.unwrap();
+    for (reader, sender) in [(ann, ben.0), (cam, 0)] {
+        let reply = world.services.messages.history(reader, crate::messages::query(room)).await.unwrap().records.pop();
+        let quote = reply.and_then(|reply| Extras::of(reply.head.kind, &reply.body).reply_to).unwrap();
+        assert_eq!((quote.seq_id, quote.sender), (root.0, sender));
+    }
 }

@@ -145,7 +145,7 @@ impl Settings {
         };
         let (users, guests) = (self.open_to_users.map(period), self.open_to_guests.map(period));
         GroupSettings {
-            room: Room { users, guests, watchers_post: self.watchers_post },
+            room: Room { users, guests, watchers_post: self.watchers_post, earlier: [None; 2] },
             avatar: self.avatar,
             description: self.description,
             announcement: self.announcement,

@@ -1,14 +1,12 @@
-//! Keeps bots from writing to a room as watchers.
-//!
-//! Invariant: a bot writes to a group only as a member. Its owner's ban or mute is checked when it joins, so a banned
-//! watcher gains nothing by creating a bot. The group's shard cannot enforce this, because it does not know who is a bot.
+//! Refuses the messages that [bots](crate::service::message::bots) send to a room as watchers.
 
 use logstore::id::{ConversationId, ConversationName, UserId};
 use sequencer::state::{MemberRow, StateView};
 
 use super::verdicts::Verdicts;
 use super::{Outgoing, SendRequest, Sender};
-use crate::{Code, RequestError};
+use crate::RequestError;
+use crate::service::message::bots::bot_is_no_member;
 
 impl Sender {
     /// Whether any of the messages may be a watcher's, as far as this node's memory tells.
@@ -43,10 +41,8 @@ impl Sender {
         if !is_group(id) || !shard.look(is_watcher).await? {
             return Ok(());
         }
-        let bot = |state: &StateView<'_>, user: UserId| state.user(user)?.person().bots.bot().map(drop);
-        let is_bot = !Box::pin(self.core.map_users_on_home_shards(&[user], bot)).await?.is_empty();
-        if is_bot && shard.read_linearizable(is_watcher).await? {
-            return Err(RequestError::new(Code::NotMember, "a bot must be a member to write to a room"));
+        if self.core.is_bot(user).await? && shard.read_linearizable(is_watcher).await? {
+            return Err(bot_is_no_member());
         }
         Ok(())
     }

@@ -3,10 +3,11 @@
 use bytes::{Bytes, BytesMut};
 use fanout::service::{RoomSender, WatchQuery, WatchedPage};
 use fanout::{Code, RequestError};
-use logstore::id::{ConnectionId, SeqId, UserId};
+use logstore::id::{ConnectionId, SeqId};
 use prost::Message;
 use skein_protocol::convert::group::room_to_wire;
 
+use crate::auth::Role;
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::handlers::paging::put_record;
@@ -15,7 +16,7 @@ use crate::wire::body::parse;
 use crate::wire::{convert, group, proto};
 
 pub(crate) async fn watch(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    read_room(core, Some(caller.user), body).await
+    read_room(core, Some(caller), body).await
 }
 
 pub(crate) async fn watch_as_guest(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
@@ -26,16 +27,21 @@ pub(crate) async fn watch_as_guest(core: &LocalCore, caller: Caller, body: Bytes
     read_room(core, None, body).await
 }
 
-async fn read_room(core: &LocalCore, watcher: Option<UserId>, body: Bytes) -> Answer {
+async fn read_room(core: &LocalCore, watcher: Option<Caller>, body: Bytes) -> Answer {
     let request: proto::WatchGroup = parse(body)?;
     let query = WatchQuery {
         conversation: convert::conversation_id(&request.conversation)?,
-        watcher,
+        watcher: watcher.map(|caller| caller.user),
         after: SeqId(request.after_seq),
         limit: request.limit as usize,
         is_following: request.follow,
     };
-    Ok(encode_watched(&query, core.services().messages.watch(query).await?))
+    let messages = &core.services().messages;
+    let watched = match watcher {
+        Some(Caller { user, role: Role::Bot(_), .. }) => Box::pin(messages.watch_as_bot(user, query)).await?,
+        _ => messages.watch(query).await?,
+    };
+    Ok(encode_watched(&query, watched))
 }
 
 fn encode_watched(query: &WatchQuery, watched: WatchedPage) -> BytesMut {

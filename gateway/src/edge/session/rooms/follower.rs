@@ -129,7 +129,8 @@ impl Follower {
 
     /// Whether a read failed only because of the viewer in whose name it was made.
     fn is_about_credential(&self, fault: &RequestError) -> bool {
-        let is_of_caller = matches!(fault.code, Code::Banned | Code::Unauthenticated | Code::SessionOver);
+        let is_of_caller =
+            matches!(fault.code, Code::Banned | Code::NotMember | Code::Unauthenticated | Code::SessionOver);
         is_of_caller && self.feed.key.audience == Audience::Users
     }
 

@@ -16,7 +16,7 @@ use super::group::{
     read_group_extra, read_optional_settings, read_settings,
 };
 use super::member::read_draft;
-use super::room::{put_room, read_room};
+use super::room::{put_periods, put_room, read_earlier_periods, read_room};
 use super::seq_page::{put_paged_seqs, read_paged_seqs};
 use crate::Level;
 use crate::codec::{Fields, Malformed, Sink, layout, newtypes};
@@ -41,6 +41,7 @@ const PART_LAST_IMPORTED_KEY: u8 = 20;
 /// The tags of the parts that format level 11 adds.
 const PART_THREAD_ROOTS: u8 = 21;
 const PART_ROOM: u8 = 22;
+const PART_EARLIER_PERIODS: u8 = 23;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -157,6 +158,10 @@ impl StateRow for ConversationRow {
             out.u8(PART_ROOM);
             put_room(out, room);
         }
+        if let Some(room) = self.stored_room().filter(|room| room.earlier != [None; 2]) {
+            out.u8(PART_EARLIER_PERIODS);
+            put_periods(out, room.earlier);
+        }
         out.u8(0);
     }
 
@@ -210,6 +215,9 @@ impl StateRow for ConversationRow {
                 }
                 PART_ROOM if self.settings.is_some() => {
                     Arc::make_mut(self.settings.get_or_insert_default()).room = read_room(f)?;
+                }
+                PART_EARLIER_PERIODS if before == PART_ROOM => {
+                    Arc::make_mut(self.settings.get_or_insert_default()).room.earlier = read_earlier_periods(f)?;
                 }
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }

@@ -8,14 +8,27 @@ use crate::codec::{Fields, Malformed, Sink};
 use crate::row::{OpenPeriod, Room, WatcherRow};
 
 pub(super) fn put_room(out: &mut BytesMut, room: &Room) {
-    out.option(room.users.as_ref(), put_period);
-    out.option(room.guests.as_ref(), put_period);
+    put_periods(out, [room.users, room.guests]);
     out.bool(room.watchers_post);
 }
 
 pub(super) fn read_room(f: &mut Fields<'_>) -> Result<Room, Malformed> {
-    let room = Room { users: f.option(read_period)?, guests: f.option(read_period)?, watchers_post: f.bool()? };
+    let [users, guests] = read_periods(f)?;
+    let room = Room { users, guests, watchers_post: f.bool()?, earlier: [None; 2] };
     if room == Room::default() { f.expected("a room with a setting") } else { Ok(room) }
+}
+
+pub(super) fn read_earlier_periods(f: &mut Fields<'_>) -> Result<[Option<OpenPeriod>; 2], Malformed> {
+    let periods = read_periods(f)?;
+    if periods == [None; 2] { f.expected("an earlier period of a room") } else { Ok(periods) }
+}
+
+pub(super) fn put_periods(out: &mut BytesMut, periods: [Option<OpenPeriod>; 2]) {
+    periods.iter().for_each(|period| out.option(period.as_ref(), put_period));
+}
+
+fn read_periods(f: &mut Fields<'_>) -> Result<[Option<OpenPeriod>; 2], Malformed> {
+    Ok([f.option(read_period)?, f.option(read_period)?])
 }
 
 fn put_period(out: &mut BytesMut, period: &OpenPeriod) {

@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A group remembers only its latest open period for users, and that for guests. Opening it again therefore never
-//!   shows an earlier record.
+//! - Watchers see only a group's latest open period for users, or that for guests. Opening it again therefore never
+//!   shows an earlier record. The period before is remembered only to finish the watches that it had.
 //! - While a room is open to guests, it is open to users.
 //! - Rooms are stored only from format level 11 on.
 
@@ -14,6 +14,9 @@ use skein_model::{RoomSet, Watching};
 
 use crate::row::ConversationRow;
 
+/// The lowest of the four ids with which the services read a room's periods.
+const FIRST_READER: UserId = UserId(u64::MAX - 3);
+
 /// A group's settings for watchers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[doc(hidden)]
@@ -21,6 +24,8 @@ pub struct Room {
     pub users: Option<OpenPeriod>,
     pub guests: Option<OpenPeriod>,
     pub watchers_post: bool,
+    /// The periods before `users` and `guests`.
+    pub earlier: [Option<OpenPeriod>; 2],
 }
 
 /// The records that were written while a room was open.
@@ -70,6 +75,25 @@ impl Room {
         }
     }
 
+    /// The period before the latest.
+    pub fn earlier_period(&self, audience: Audience) -> Option<OpenPeriod> {
+        self.earlier[audience as usize]
+    }
+
+    /// The id with which the services read the period that the record `opened` began. It changes when the room is opened
+    /// again. No account can have it.
+    pub fn reader(&self, audience: Audience, opened: SeqId) -> Option<UserId> {
+        let periods = [self.period(audience), self.earlier_period(audience)];
+        let age = periods.iter().position(|period| period.is_some_and(|period| period.first == opened))?;
+        Some(UserId(FIRST_READER.0 + 2 * age as u64 + audience as u64))
+    }
+
+    /// The inverse of [`Room::reader`].
+    pub(crate) fn period_of_reader(&self, reader: UserId) -> Option<OpenPeriod> {
+        let index = reader.0.checked_sub(FIRST_READER.0)?;
+        [self.users, self.guests, self.earlier[0], self.earlier[1]][index as usize]
+    }
+
     /// The record that opened the room, if it is open.
     pub fn open_since(&self, audience: Audience) -> Option<SeqId> {
         self.period(audience).filter(|period| period.closed.is_none()).map(|period| period.first)
@@ -84,8 +108,8 @@ impl Room {
     pub(crate) fn updated(mut self, set: RoomSet, record: (SeqId, TimeMs)) -> Room {
         let watching = set.watching.unwrap_or(self.watching());
         self.watchers_post = set.watchers_post.unwrap_or(self.watchers_post);
-        open_or_close(&mut self.users, watching != Watching::Nobody, record);
-        open_or_close(&mut self.guests, watching == Watching::Anyone, record);
+        open_or_close((&mut self.users, &mut self.earlier[0]), watching != Watching::Nobody, record);
+        open_or_close((&mut self.guests, &mut self.earlier[1]), watching == Watching::Anyone, record);
         self
     }
 
@@ -97,14 +121,18 @@ impl Room {
             Some(first) => self.open_since(Audience::Users).is_some_and(|since| since <= first),
             None => true,
         };
-        self.users.iter().chain(&self.guests).all(is_ordered) && covers_guests
+        [self.users, self.guests].iter().chain(&self.earlier).flatten().all(is_ordered) && covers_guests
     }
 }
 
-fn open_or_close(period: &mut Option<OpenPeriod>, is_open: bool, (seq, time): (SeqId, TimeMs)) {
+fn open_or_close(
+    (period, earlier): (&mut Option<OpenPeriod>, &mut Option<OpenPeriod>),
+    is_open: bool,
+    (seq, time): (SeqId, TimeMs),
+) {
     match period.as_mut().filter(|period| period.closed.is_none()) {
         Some(open) if !is_open => open.closed = Some((seq, time)),
-        None if is_open => *period = Some(OpenPeriod { first: seq, closed: None }),
+        None if is_open => *earlier = period.replace(OpenPeriod { first: seq, closed: None }),
         _ => {}
     }
 }
@@ -113,22 +141,8 @@ fn open_or_close(period: &mut Option<OpenPeriod>, is_open: bool, (seq, time): (S
 impl Hash for Room {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         if *self != Room::default() {
-            (self.users, self.guests, self.watchers_post).hash(hasher);
+            (self.users, self.guests, self.watchers_post, self.earlier).hash(hasher);
         }
-    }
-}
-
-impl Audience {
-    /// The id with which the services read for this audience. No account can have it.
-    pub fn reader(self) -> UserId {
-        match self {
-            Audience::Users => UserId(u64::MAX - 1),
-            Audience::Guests => UserId(u64::MAX),
-        }
-    }
-
-    pub(crate) fn of_reader(reader: UserId) -> Option<Audience> {
-        [Audience::Users, Audience::Guests].into_iter().find(|audience| audience.reader() == reader)
     }
 }
 

@@ -24,12 +24,12 @@ pub struct Viewer<'a> {
 
 impl<'a> StateView<'a> {
     /// Returns `None` if `user` is neither a present or former member nor allowed to watch. `user` can also be the
-    /// system user, or the [reader](Audience::reader) of an audience, which sees that audience's latest period.
+    /// system user, or the [reader](crate::state::Room::reader) of one of a room's periods.
     #[doc(hidden)]
     pub fn viewer(&self, conversation: ConversationId, user: UserId, now: TimeMs) -> Option<Viewer<'a>> {
         let room = self.conversation(conversation).and_then(|row| row.room());
-        if let Some(audience) = Audience::of_reader(user) {
-            return Some(Viewer::of_period(room?.period(audience)?));
+        if let Some(period) = room.and_then(|room| room.period_of_reader(user)) {
+            return Some(Viewer::of_period(period));
         }
         let member = self.reader(conversation, user);
         let is_banned = || !member.is_some_and(MemberRow::is_active) && self.ban(conversation, user, now).is_some();

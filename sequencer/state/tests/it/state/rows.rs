@@ -177,8 +177,9 @@ fn any_group_settings() -> impl Strategy<Value = GroupSettings> {
             let pins = pins.into_iter().map(|(seq, [by, since])| (SeqId(seq), UserId(by), TimeMs(since)));
             let closed = is_dissolved.then_some((SeqId(u64::from(members_max) + 2), TimeMs(muted_until)));
             let users = shows_history.then_some(OpenPeriod { first: SeqId(u64::from(members_max) + 1), closed });
+            let earlier = [members_pin, admins_post].map(|is_set| users.filter(|_| is_set && is_dissolved));
             GroupSettings {
-                room: Room { users, guests: users.filter(|_| admins_post), watchers_post: members_pin },
+                room: Room { users, guests: users.filter(|_| admins_post), watchers_post: members_pin, earlier },
                 extra: GroupExtra::new(avatar.chars().skip(3).collect(), UserId(muted_until)),
                 avatar,
                 description,
