@@ -8,7 +8,9 @@ use logstore::Error;
 use logstore::id::{ConversationId, SeqId, TimeMs};
 use logstore::io::Disk;
 use logstore::io::faulty::FaultyDisk;
-use logstore::segment::{BlockCache, BuildOptions, DeltaRow, Item, Level, Section, Segment, SegmentInfo, Span};
+use logstore::segment::{
+    BlockCache, BuildOptions, DeltaRow, Item, Level, SealedRecord, Section, Segment, SegmentInfo, Span,
+};
 use proptest::prelude::*;
 
 use super::support::*;
@@ -41,42 +43,48 @@ fn section_offset_and_len(segment: &Segment, wanted: Section) -> (u64, u64) {
     (found.1, found.2)
 }
 
-/// Looks up every item and row individually, and returns the errors.
-fn look_up_all_and_collect_errors(segment: &Arc<Segment>, large: &LargeSegment) -> Vec<Error> {
-    let mut errors = Vec::new();
-    let mut note = |error: Error| {
-        let named = matches!(&error, Error::SegmentRot { path, .. } if *path == large.info.path());
-        assert!(named, "{error}");
-        errors.push(error);
-    };
-    let mut last = BTreeMap::new();
+/// One read of the segment, with what it must find.
+enum Lookup<'a> {
+    Id(&'a SealedRecord),
+    Directory(ConversationId, Option<SeqId>),
+    Head(ConversationId, Option<SeqId>),
+    Row(&'a DeltaRow),
+}
+
+/// A lookup for every item and row.
+fn all_lookups(large: &LargeSegment) -> Vec<Lookup<'_>> {
+    let (mut lookups, mut last) = (Vec::new(), BTreeMap::new());
     for item in &large.items {
         let Item::Record(record) = item else { continue };
         last.insert(record.conversation, record.seq);
-        match segment.find_id(record.conversation, record.sender, record.client_msg_id, TimeMs(0)) {
-            Ok(found) => assert_eq!(found.as_ref(), Some(record)),
-            Err(error) => note(error),
-        }
+        lookups.push(Lookup::Id(record));
     }
-    for group in 1..=GROUP_COUNT + 500 {
-        let conversation = ConversationId::group(group);
+    for conversation in (1..=GROUP_COUNT + 500).map(ConversationId::group) {
         let expected = last.get(&conversation).copied();
-        match segment.find(conversation) {
-            Ok(row) => assert_eq!(row.map(|row| row.last), expected, "{conversation}"),
-            Err(error) => note(error),
-        }
-        match segment.head(conversation) {
-            Ok(head) => assert_eq!(head.map(|head| head.seq), expected, "{conversation}"),
-            Err(error) => note(error),
-        }
+        lookups.extend([Lookup::Directory(conversation, expected), Lookup::Head(conversation, expected)]);
     }
-    for row in &large.rows {
-        match segment.delta_get(&row.key) {
-            Ok(value) => assert_eq!(value, Some(row.value.clone())),
-            Err(error) => note(error),
+    lookups.extend(large.rows.iter().map(Lookup::Row));
+    lookups
+}
+
+impl Lookup<'_> {
+    fn check(&self, segment: &Arc<Segment>) -> Result<(), Error> {
+        match *self {
+            Lookup::Id(record) => {
+                let found = segment.find_id(record.conversation, record.sender, record.client_msg_id, TimeMs(0))?;
+                assert_eq!(found.as_ref(), Some(record));
+            }
+            Lookup::Directory(id, last) => assert_eq!(segment.find(id)?.map(|row| row.last), last, "{id}"),
+            Lookup::Head(id, last) => assert_eq!(segment.head(id)?.map(|head| head.seq), last, "{id}"),
+            Lookup::Row(row) => assert_eq!(segment.delta_get(&row.key)?.as_ref(), Some(&row.value)),
         }
+        Ok(())
     }
-    errors
+}
+
+/// Looks up every item and row individually, and returns the errors.
+fn look_up_all_and_collect_errors(segment: &Arc<Segment>, large: &LargeSegment) -> Vec<Error> {
+    all_lookups(large).iter().filter_map(|lookup| lookup.check(segment).err()).collect()
 }
 
 fn open_large_segment(disk: &Arc<dyn Disk>, large: &LargeSegment) -> Arc<Segment> {
@@ -156,24 +164,24 @@ fn truncating_an_open_file_causes_an_error_that_names_the_file() {
     assert!(read < GROUP_COUNT as usize && segment.directory().any(|row| row.is_err()));
 }
 
-proptest! {
-    #![proptest_config(cases(6))]
-    #[test]
-    fn corruption_after_verification_is_found_on_read(which in 0..PAGED_SECTIONS.len(), at: prop::sample::Index, bit in 0..8_u32) {
-        let disk = FaultyDisk::new();
-        let large = build_large_segment(&disk.handle());
+#[test]
+fn corruption_after_verification_is_found_on_read() {
+    let disk = FaultyDisk::new();
+    let large = build_large_segment(&disk.handle());
+    let lookups = all_lookups(&large);
+    proptest!(cases(6), |(which in 0..PAGED_SECTIONS.len(), at: prop::sample::Index, bit in 0..8_u32)| {
         let segment = open_large_segment(&disk.handle(), &large);
         let (offset, bytes) = section_offset_and_len(&segment, PAGED_SECTIONS[which]);
         let at = offset as usize + at.index(bytes as usize);
         disk.flip(&large.info.path(), at, 1_u8 << bit);
-        let errors = look_up_all_and_collect_errors(&segment, &large);
-        prop_assert!(!errors.is_empty(), "a bit of {} at {at} went unseen", PAGED_SECTIONS[which]);
-        for error in errors {
-            let Error::SegmentRot { offset, section, .. } = error else { panic!("{error}") };
-            prop_assert_eq!(section, PAGED_SECTIONS[which]);
-            prop_assert!((offset..offset + 4096).contains(&(at as u64)), "{offset} names the page of {at}");
-        }
+        let failed = Vec::from_iter(lookups.iter().filter_map(|lookup| Some((lookup, lookup.check(&segment).err()?))));
         disk.flip(&large.info.path(), at, 1_u8 << bit);
-        prop_assert!(look_up_all_and_collect_errors(&segment, &large).is_empty(), "nothing of it was kept");
-    }
+        prop_assert!(!failed.is_empty(), "a bit of {} at {at} went unseen", PAGED_SECTIONS[which]);
+        for (lookup, error) in failed {
+            let Error::SegmentRot { path, offset, section, .. } = error else { panic!("{error}") };
+            prop_assert_eq!((path, section), (large.info.path(), PAGED_SECTIONS[which]));
+            prop_assert!((offset..offset + 4096).contains(&(at as u64)), "{offset} names the page of {at}");
+            prop_assert!(lookup.check(&segment).is_ok(), "nothing of it was kept");
+        }
+    });
 }
