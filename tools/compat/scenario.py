@@ -61,6 +61,7 @@ class Round:
         self.streams()
         self.threads()
         self.rooms()
+        self.reopened_room()
         self.requests_without_records()
         # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
         if self.number == 2:
@@ -475,6 +476,15 @@ class Round:
         self.send("cat", group, "from a watcher")
         self.check("dan", "group.watch", {"conversation": group})
         self.check("dan", "group.get", {"conversation": group})
+
+    def reopened_room(self) -> None:
+        """Level 11. The room remembers the period before its latest, which shows a watcher nothing."""
+        group = self.group("Reopened", "ben")
+        for watching in [3, 1, 3]:
+            self.call("ann", "group.set", conversation=group, set={"watching": watching})
+            self.send("ben", group, f"while watching was {watching}")
+        self.check("dan", "group.watch", {"conversation": group})
+        self.check_history("dan", group)
 
     def threads(self) -> None:
         """Level 11. The thread has two pages, and its newest reply is recalled."""

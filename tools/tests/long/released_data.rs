@@ -176,6 +176,12 @@ fn a_node_of_level_11_keeps_its_rooms() {
     assert_two_rounds_open("v11-rooms");
 }
 
+/// Likewise for `reopened_room`.
+#[test]
+fn a_node_of_level_11_keeps_its_reopened_rooms() {
+    assert_two_rounds_open("v11-reopened");
+}
+
 fn assert_two_rounds_open(name: &str) {
     let (fixture, mut env) = (unpack(name, "node"), unstarted_node());
     env.data_at(&fixture.path().join("data"));
