@@ -17,6 +17,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // These types are defined in `skein-model`, because the log stores them in their wire encoding and the services
         // read them.
         .extern_path(".skein.v1.Extras", "::skein_model::Extras")
+        .extern_path(".skein.v1.CallInfo", "::skein_model::CallInfo")
         .extern_path(".skein.v1.Quote", "::skein_model::Quote")
         .extern_path(".skein.v1.Forwarded", "::skein_model::Forwarded")
         .extern_path(".skein.v1.ForwardedMessage", "::skein_model::ForwardedMessage")

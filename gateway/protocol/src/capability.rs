@@ -9,3 +9,5 @@ pub const SPARSE_CURSOR: &str = "sparse_cursor";
 pub const THREADS: &str = "threads";
 /// The server supports rooms. A server that does not list this follows no watch, and ignores `GroupSet.watching`.
 pub const ROOMS: &str = "rooms";
+/// The server supports calls.
+pub const CALLS: &str = "calls";

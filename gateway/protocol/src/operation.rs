@@ -194,6 +194,34 @@ operations! {
         GetStream = 374, "message.stream_get", StreamRef => StreamText, User, Reads,
             refuses NoSuchConversation NotAllowed BadRange,
             handler message::stream::get;
+        /// Starts a call in a 1:1 conversation, which rings all of the other user's devices. If that user's call is
+        /// already ringing, returns it instead.
+        StartCall = 390, "call.start", StartCall => Call, User, Repeats,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired
+                LimitReached Importing Declined Unchecked RateLimited,
+            limits user_rings shard_calls conversation_messages shard_effects,
+            handler call::start;
+        /// Answers a ringing call. Only the first answer succeeds.
+        AnswerCall = 391, "call.answer", CallRef => Call, User, Repeats,
+            refuses NoSuchConversation NotAllowed BadRange,
+            handler call::answer;
+        /// Relays data to the other device of an answered call, without storing it. Without data, keeps the call alive.
+        SignalCall = 392, "call.signal", CallSignal => Call, User, Repeats,
+            refuses NoSuchConversation NotAllowed TooLong BadRange RateLimited,
+            limits call_signal_bytes[CallSignal.data] user_call_signals,
+            handler call::signal;
+        /// Cancels, declines or hangs up a call.
+        EndCall = 393, "call.end", EndCall => Call, User, Repeats,
+            refuses NoSuchConversation NotAllowed BadRange,
+            handler call::end;
+        /// Returns a call's state. With `seq_id` 0, returns the conversation's open call.
+        GetCall = 394, "call.get", CallRef => Call, User, Reads,
+            refuses NoSuchConversation BadRange,
+            handler call::get;
+        /// Returns short-lived credentials for a call's audio and video: for TURN in a 1:1, and for LiveKit in a group.
+        GetCallAccess = 395, "call.access", GetCallAccess => CallAccess, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed Dissolved,
+            handler call::access;
         /// Reports how far the caller has received conversations.
         Delivered = 30, "receipt.delivered", Cursors => CursorsReply, User, Repeats,
             refuses NoSuchConversation NotMember TooMany CursorAhead,
@@ -1047,5 +1075,9 @@ operations! {
         StreamHint = 211, "push.stream", StreamPiece;
         /// A room's next records, or the end of a watch. It needs `group.watch`.
         Watched = 212, "push.watched", Watched;
+        /// A call has changed, or is still ringing. It needs a `hello` with `attach`.
+        CallHint = 213, "push.call", Call;
+        /// A signal from the other device of a call. It needs a `hello` with `attach`.
+        CallSignalHint = 214, "push.call_signal", CallSignal;
     }
 }

@@ -1,12 +1,12 @@
-//! Protocol messages together with `extras.thread`.
+//! Protocol messages together with `extras.thread` and `extras.call`.
 //!
-//! The generated messages hold an [`Extras`], which lacks that field, so decoding them alone drops it.
+//! The generated messages hold an [`Extras`], which lacks those fields, so decoding them alone drops them.
 
 use bytes::{Buf, BufMut};
 use prost::encoding::{DecodeContext, WireType, message};
 use prost::{DecodeError, Message};
 use skein_ids::SeqId;
-use skein_model::{Extras, ThreadedExtras};
+use skein_model::{CallInfo, Extras, ThreadedExtras};
 
 use crate::proto;
 
@@ -46,6 +46,19 @@ impl<M: HasExtras> Threaded<M> {
     pub fn new(mut message: M, thread: SeqId) -> Threaded<M> {
         let extras = message.extras_mut().take().or_else(|| (thread != SeqId(0)).then(Extras::default));
         Threaded { rest: message, extras: extras.map(|extras| ThreadedExtras::new(extras, thread)) }
+    }
+
+    /// Adds the call, if the message is one.
+    pub fn with_call(mut self, call: Option<CallInfo>) -> Threaded<M> {
+        if call.is_some() {
+            self.extras.get_or_insert_default().call = call;
+        }
+        self
+    }
+
+    /// The call, if the message is one.
+    pub fn call(&self) -> Option<CallInfo> {
+        self.extras.as_ref()?.call
     }
 
     /// The inverse of [`Threaded::new`].

@@ -54,7 +54,7 @@ pub use limits::{Limit, Limits};
 pub use media::{Download, MediaAbout, SignedRequest, UPLOAD_OFFSET, UPLOAD_TAKES, Upload};
 pub use member::{Kept, Marks, NewMarks};
 pub use message::extras::{self, Extras, Quote};
-pub use message::{Changes, Forwarded, ForwardedMessage, ReactionCount, ThreadedExtras};
+pub use message::{CallInfo, Changes, Forwarded, ForwardedMessage, ReactionCount, ThreadedExtras};
 pub use presence::{DeviceClass, Presence, PresenceStatus};
 pub use report::{ContentField, ReportKind, ReportReason, ReportStatus};
 pub use skein_ids::*;

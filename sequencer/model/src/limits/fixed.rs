@@ -98,6 +98,10 @@ fixed_limits! {
     shard_unfinished: 1024, "changes", "limit_reached";
     shard_streams: 1024, "open streams", "limit_reached";
     writer_streams: 256, "open streams on a shard", "limit_reached";
+    shard_calls: 16_384, "open calls", "limit_reached";
+    user_rings: 20, "calls a minute", "rate_limited";
+    call_signal_bytes: 32_768, "bytes", "too_long";
+    user_call_signals: 50, "signals a second", "rate_limited";
     page_members: 1000, "members", AT_PAGE_LIMIT_TEXT;
     page_readers: 1000, "members", AT_PAGE_LIMIT_TEXT;
     page_reactors: 500, "members", AT_PAGE_LIMIT_TEXT;

@@ -20,8 +20,8 @@ use skein_ids::{MediaId, RecordKind, UserId};
 
 use crate::FIXED_LIMITS;
 
-/// A message's metadata besides its content. It matches `Extras` in the client protocol, except for the thread,
-/// which [`ThreadedExtras`](crate::ThreadedExtras) adds.
+/// A message's metadata besides its content. It matches `Extras` in the client protocol, except for the thread
+/// and the call, which [`ThreadedExtras`](crate::ThreadedExtras) adds.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Extras {
     /// Plain text shown in place of the content in lists and notifications.

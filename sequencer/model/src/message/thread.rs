@@ -1,16 +1,20 @@
-//! The field `thread` of a message's extras. Programs can build an [`Extras`] field by field, so that type cannot gain it.
+//! The fields `thread` and `call` of a message's extras. Programs can build an [`Extras`] field by field, so that type
+//! cannot gain them.
 
 use bytes::{Buf, BufMut};
-use prost::encoding::{DecodeContext, WireType, uint64};
+use prost::encoding::{DecodeContext, WireType, message, uint64};
 use prost::{DecodeError, Message};
 use skein_ids::{RecordKind, SeqId};
 
+use super::call::{CallField, CallInfo};
 use super::extras::{Extras, split};
 
 /// The field number of `Extras.thread` in the client protocol.
 const THREAD_FIELD_NUMBER: u32 = 11;
+/// The field number of `Extras.call`.
+const CALL_FIELD_NUMBER: u32 = 12;
 
-/// A message's extras, including its thread. It matches `Extras` in the client protocol.
+/// A message's extras, including its thread and its call. It matches `Extras` in the client protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct ThreadedExtras {
@@ -18,6 +22,8 @@ pub struct ThreadedExtras {
     pub extras: Extras,
     /// The seq_id of the thread's root message. It is 0 unless the message is a reply in a thread.
     pub thread: SeqId,
+    /// The call, if the message is one. The server sets it.
+    pub call: Option<CallInfo>,
 }
 
 /// A view of the extras that has only the thread.
@@ -30,7 +36,7 @@ struct ThreadField {
 impl ThreadedExtras {
     /// Combines extras with a thread, which may be 0.
     pub fn new(extras: Extras, thread: SeqId) -> ThreadedExtras {
-        ThreadedExtras { extras, thread }
+        ThreadedExtras { extras, thread, call: None }
     }
 
     /// Decodes the extras of a stored message body. Returns an empty value if they are malformed.
@@ -49,6 +55,7 @@ impl Message for ThreadedExtras {
     fn encode_raw(&self, out: &mut impl BufMut) {
         self.extras.encode_raw(out);
         ThreadField { thread: self.thread.0 }.encode_raw(out);
+        CallField { call: self.call }.encode_raw(out);
     }
 
     fn merge_field(
@@ -60,12 +67,14 @@ impl Message for ThreadedExtras {
     ) -> Result<(), DecodeError> {
         match number {
             THREAD_FIELD_NUMBER => uint64::merge(wire_type, &mut self.thread.0, input, context),
+            CALL_FIELD_NUMBER => message::merge(wire_type, self.call.get_or_insert_default(), input, context),
             _ => self.extras.merge_field(number, wire_type, input, context),
         }
     }
 
     fn encoded_len(&self) -> usize {
-        self.extras.encoded_len() + ThreadField { thread: self.thread.0 }.encoded_len()
+        let (thread, call) = (ThreadField { thread: self.thread.0 }, CallField { call: self.call });
+        self.extras.encoded_len() + thread.encoded_len() + call.encoded_len()
     }
 
     fn clear(&mut self) {
