@@ -3,6 +3,8 @@
 import "./platform/utf8.js";
 
 export { callAnonymously, login, register } from "./account.js";
+export type { Call, CallEvents, CallOptions, CallState, CallStatus, Calls } from "./call/call.js";
+export { callStatusOf } from "./call/call.js";
 export { type ErrorCode, SkeinError } from "./error.js";
 export { foldText } from "./fold.js";
 export { createMatcher, type Matcher } from "./match.js";

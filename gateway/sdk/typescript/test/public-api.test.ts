@@ -11,9 +11,14 @@ import { describeApi } from "./support/api.js";
 const LIST = new URL("../test/public-api.txt", import.meta.url);
 const ENTRY = new URL("../dist/index.d.ts", import.meta.url);
 const SQLITE_ENTRY = new URL("../dist/store/sqlite.d.ts", import.meta.url);
+const WEBRTC_ENTRY = new URL("../dist/webrtc/index.d.ts", import.meta.url);
 
 test("the public API only grows", () => {
-  const current = describeApi({ "": fileURLToPath(ENTRY), "sqlite/": fileURLToPath(SQLITE_ENTRY) });
+  const current = describeApi({
+    "": fileURLToPath(ENTRY),
+    "sqlite/": fileURLToPath(SQLITE_ENTRY),
+    "webrtc/": fileURLToPath(WEBRTC_ENTRY),
+  });
   // `Request` and `Reply` are computed from this table.
   for (const [name, { request, reply }] of Object.entries(operations)) {
     current.add(`operation ${name}: ${request.name} => ${reply.name}`);

@@ -16,6 +16,13 @@ export function watchNetwork(event: "online" | "offline", listener: () => void, 
   onAbort(stop, () => removeEventListener(event, listener));
 }
 
+/** Calls `listener` when the page is closed, reloaded or left, until `stop` aborts. */
+export function watchPageClose(listener: () => void, stop: CancelSignal): void {
+  if (typeof addEventListener === "undefined") return;
+  addEventListener("pagehide", listener);
+  onAbort(stop, () => removeEventListener("pagehide", listener));
+}
+
 /** Runs `body` while no other tab runs one under this name. Pages without TLS have no locks, and run it at once. */
 export async function inOneTab(name: string | undefined, stop: CancelSignal, body: () => Promise<void>): Promise<void> {
   if (name === undefined || typeof navigator === "undefined" || !("locks" in navigator)) return body();

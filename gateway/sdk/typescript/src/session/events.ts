@@ -1,6 +1,7 @@
 // What a session tells the app.
 
 import { checkType } from "../arguments.js";
+import type { Call } from "../call/call.js";
 import type { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
@@ -40,6 +41,8 @@ export interface SessionEvents {
   receipt: proto.Receipt;
   typing: proto.Typing;
   presence: proto.Presence;
+  /** A call of the user, on any device, is new to this session or has changed its `state`. */
+  call: Call;
   status: Status;
   /** The store dropped what it had received, because it was damaged or the server was restored from a backup. */
   reset: undefined;
@@ -59,6 +62,7 @@ export function createSessionEmitter(): Emitter<SessionEvents> {
     receipt: new Set(),
     typing: new Set(),
     presence: new Set(),
+    call: new Set(),
     status: new Set(),
     reset: new Set(),
   });

@@ -12,6 +12,8 @@
 
 import { clone } from "@bufbuild/protobuf";
 import { checkBytes, checkConversation, checkType, isSet, toUint64, wrongArgument } from "../arguments.js";
+import type { Calls } from "../call/call.js";
+import { SessionCalls, chooseEndpoint, findCallRefusal } from "../call/calls.js";
 import { DEFAULT_TIMEOUT_MS } from "../connection.js";
 import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
@@ -92,6 +94,7 @@ export class Session {
   readonly #transfers: Transfers;
   readonly #sender: Sender;
   readonly #rooms: Rooms;
+  readonly #calls: SessionCalls;
   readonly #housekeeper: Housekeeper;
   readonly #auditor: Auditor;
   readonly #verifier: Chore;
@@ -173,6 +176,11 @@ export class Session {
     );
     this.#rooms = new Rooms(this.#clock, poster);
     this.#link = this.#createLink(urls, saved.owner.device, options, platform);
+    const device = { link: this.#link, user: user.id, endpoint: chooseEndpoint(platform.randomBytes) };
+    this.#calls = new SessionCalls(device, {
+      checkSupport: () => this.#checkSupport(findCallRefusal),
+      changed: (call) => this.#emit("call", call),
+    });
     this.#tabs = openChannel(options.store.channel);
   }
 
@@ -188,6 +196,11 @@ export class Session {
   /** The server's Web Push provider and key. Undefined before the first connection, and if the server has none. */
   get webPush(): proto.WebPush | undefined {
     return this.#hello?.webPush;
+  }
+
+  /** Starts and finds audio and video calls. Incoming ones arrive as `call` events. */
+  get calls(): Calls {
+    return this.#calls;
   }
 
   /** The server's time in milliseconds since 1970. Before the first connection, this device's time. */
@@ -386,7 +399,10 @@ export class Session {
 
   /** Ends the session on the server if that is connected, empties the store, and closes the sessions of all tabs. */
   async signOut(): Promise<void> {
-    const signedOut = this.#link.connection?.call("account.signout", {});
+    const signOut = () => this.#link.connection?.call("account.signout", {});
+    // The server would refuse a hang-up after the sign-out.
+    const hangUps = this.#calls.stop();
+    const signedOut = hangUps.length > 0 ? Promise.all(hangUps).then(signOut) : signOut();
     this.#closing ??= this.#shutDown(undefined, signedOut);
     await this.#closing;
     await this.#ending.signOut();
@@ -421,6 +437,7 @@ export class Session {
         for (const part of [this.#housekeeper, this.#verifier, this.#lostMessages]) part.connected(connection);
         this.#streams.connected();
         this.#rooms.connected(connection, hello);
+        this.#calls.connected(hello.history);
         this.#hello = hello;
         // The clock has just been corrected.
         this.#expiry.set(0);
@@ -464,6 +481,8 @@ export class Session {
     else if (push.name === "push.presence") for (const user of push.body.presences) this.#emit("presence", user);
     else if (push.name === "push.stream") this.#streams.pushed(push.body);
     else if (push.name === "push.watched") this.#rooms.pushed(push.body);
+    else if (push.name === "push.call") this.#calls.pushed(push.body);
+    else if (push.name === "push.call_signal") this.#calls.signalled(push.body);
     else this.#receiver.pushed(push);
   }
 
@@ -570,6 +589,8 @@ export class Session {
   /** Stops all parts, after waiting for `lastRequest` if there is one. */
   async #shutDown(error: SkeinError | undefined, lastRequest?: Promise<unknown>): Promise<void> {
     const uploadsStopped = this.#sender.stopUploads();
+    const hangUps = this.#calls.stop();
+    if (hangUps.length > 0) await Promise.all(hangUps);
     if (lastRequest) await lastRequest.catch(() => undefined);
     const reason = error ?? new SkeinError("closed", "the session is closed");
     this.#link.stop(reason);
