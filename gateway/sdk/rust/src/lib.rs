@@ -12,6 +12,7 @@
 //! | [`TokenSource`] | Supplies a session with fresh access tokens. [`RefreshingTokens`] does so for a signed-in user |
 //! | [`StreamWriter`] | Writes a bot's message piece by piece. Readers get [`Event::Stream`] |
 //! | [`Room`] | Watches a group without joining it, as a user or a guest |
+//! | [`Calls`] | Rings, answers, and exchanges the signals of audio and video calls |
 //! | [`Transfers`] | Uploads and downloads media over HTTP |
 //! | [`ipconf`] | Finds a gateway, if the server is given as a URL |
 //! | [`Inbox`], [`Outbox`] | A session's receive and send logic without I/O, for building other drivers |
@@ -75,6 +76,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod backoff;
+mod calls;
 mod clock;
 mod connection;
 mod convert;
@@ -92,8 +94,9 @@ mod transfer;
 mod types;
 
 pub use backoff::Backoff;
+pub use calls::{CallEvent, CallStatus, Calls};
 pub use clock::MessageClock;
-pub use connection::{Connection, Greeting, Options, Push, Pushes, Reply, WebPush, Welcome, ipconf};
+pub use connection::{CallPushes, Connection, Greeting, Options, Push, Pushes, Reply, WebPush, Welcome, ipconf};
 pub use error::{Error, Refusal, SessionOver, TlsProblem};
 pub use request::{AccountRef, DeletedUser, UserErasure};
 pub use request::{
@@ -118,6 +121,7 @@ pub use stream_writer::StreamWriter;
 pub use tls::Tls;
 pub use tokens::RefreshingTokens;
 pub use transfer::{DownloadError, TransferProgress, Transfers, sha256_of};
+pub use types::{Call, CallAccess, CallId, CallPush, CallSignal, CallState, CallSummary, IceServer, LiveKitAccess};
 pub use types::{
     Conversation, HistoryPage, HistoryQuery, Membership, MessageChange, Outgoing, Recalled, Receipt, Record,
     SendOutcome, Step, Stored, Tokens, User,

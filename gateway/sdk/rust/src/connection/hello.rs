@@ -83,7 +83,7 @@ impl Connection {
     /// Like [`Connection::hello`], and asks for optional protocol features, which [`skein_protocol::capability`] lists.
     /// A server ignores those that it does not know.
     pub async fn hello_with_capabilities(&self, greeting: Greeting, capabilities: &[&str]) -> Result<Welcome, Error> {
-        let capabilities = capabilities.iter().chain(&[capability::THREADS, capability::ROOMS]);
+        let capabilities = capabilities.iter().chain(&[capability::THREADS, capability::ROOMS, capability::CALLS]);
         let body = proto::Hello {
             version: u32::from(frame::VERSION),
             capabilities: capabilities.map(|name| name.to_string()).collect(),

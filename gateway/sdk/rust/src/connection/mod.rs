@@ -8,8 +8,8 @@
 //! - When the connection closes, every caller that is waiting on it is told why it closed.
 
 use std::marker::PhantomData;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -22,12 +22,13 @@ use skein_protocol::json::{Body, Written};
 use skein_protocol::operation::Operation;
 use skein_protocol::{capability, proto};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, broadcast, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Error, Refusal, SessionOver, ThreadRoots, Tls};
+use crate::{CallPush, Error, Refusal, SessionOver, ThreadRoots, Tls};
 
+mod call_pushes;
 mod dial;
 mod hello;
 pub mod ipconf;
@@ -36,6 +37,7 @@ mod push;
 mod watches;
 mod websocket;
 
+pub use call_pushes::CallPushes;
 pub(crate) use dial::Dialer;
 pub use hello::{Greeting, WebPush, Welcome};
 pub(crate) use push::decode_body;
@@ -114,9 +116,12 @@ struct ConnectionState {
     /// Each is set if the reply to `hello` has not listed the capability.
     lacks_threads: AtomicBool,
     lacks_rooms: AtomicBool,
+    lacks_calls: AtomicBool,
     history_id: Mutex<Bytes>,
     /// Locked before `outbound`, so that a watch's requests leave in the order of its changes.
     watches: Mutex<Watches>,
+    /// Set by the first reader, because most connections have none.
+    call_pushes: OnceLock<broadcast::Sender<CallPush>>,
 }
 
 #[derive(Default)]
@@ -207,8 +212,10 @@ impl Connection {
             session_over: Mutex::default(),
             lacks_threads: AtomicBool::new(false),
             lacks_rooms: AtomicBool::new(false),
+            lacks_calls: AtomicBool::new(false),
             history_id: Mutex::default(),
             watches: Mutex::default(),
+            call_pushes: OnceLock::new(),
         });
         let (sender, receiver) = mpsc::channel(options.pushes_max.max(1));
         let (read_half, write_half) = tokio::io::split(stream);
@@ -288,6 +295,10 @@ impl Connection {
         self.handle.shared.lacks_rooms.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn lacks_calls(&self) -> bool {
+        self.handle.shared.lacks_calls.load(Ordering::Relaxed)
+    }
+
     /// The history id from the server's `hello` reply.
     pub(crate) fn history_id(&self) -> Bytes {
         self.handle.shared.history_id.lock().clone()
@@ -303,6 +314,7 @@ impl Connection {
         let lacks = |wanted: &str| !hello.capabilities.iter().any(|name| name == wanted);
         shared.lacks_threads.store(lacks(capability::THREADS), Ordering::Relaxed);
         shared.lacks_rooms.store(lacks(capability::ROOMS), Ordering::Relaxed);
+        shared.lacks_calls.store(lacks(capability::CALLS), Ordering::Relaxed);
         // A copy does not hold on to the socket's read buffer.
         *shared.history_id.lock() = Bytes::copy_from_slice(&hello.history);
         shared.heartbeat_ms.store(hello.heartbeat_ms, Ordering::Relaxed);
@@ -539,6 +551,9 @@ async fn handle_push(
 ) -> Result<(), Error> {
     if frame.header.operation == Operation::Watched.number() {
         return shared.watches.lock().pushed(frame.body);
+    }
+    if call_pushes::is_about_call(&frame) {
+        return call_pushes::forward(shared, frame);
     }
     let mut roots = ThreadRoots::default();
     let Some(push) = push::decode_push(frame, &mut roots)? else { return Ok(()) };

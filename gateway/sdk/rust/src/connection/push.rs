@@ -16,7 +16,8 @@ use tokio::sync::mpsc;
 use crate::convert::{decode_conversation_id, try_convert_all};
 use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step, StreamPiece, ThreadRoots};
 
-/// A frame that the server sent without a request.
+/// A frame that the server sent without a request. Those about calls come from
+/// [`Connection::call_pushes`](crate::Connection::call_pushes).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Push {
     /// Records from one shard, in order. Once the device has stored them, it can advance its sync position (session
@@ -155,7 +156,7 @@ pub(crate) fn decode_body<T: Message + Default>(body: Bytes) -> Result<T, Error>
 }
 
 fn deliver_from_wire(deliver: ThreadedDeliver, roots: &mut ThreadRoots) -> Result<Push, Error> {
-    let records = deliver.records.into_iter().map(Threaded::into_parts).map(|(wire, root)| roots.decode(wire, root));
+    let records = deliver.records.into_iter().map(|wire| roots.decode_with_call(wire));
     Ok(Push::Deliver { records: records.collect::<Result<_, _>>()?, step: deliver.step.map(Step::from) })
 }
 

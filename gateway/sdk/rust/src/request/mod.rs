@@ -5,6 +5,7 @@ mod account;
 mod backend;
 mod ban;
 mod bot;
+mod call;
 mod cluster;
 mod contact;
 mod conversation;

@@ -90,6 +90,16 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn an_older_server_is_not_asked_to_ring() {
+        let (ours, theirs) = tokio::io::duplex(4096);
+        tokio::spawn(serve_without_threads(theirs));
+        let (connection, _) = Connection::over(ours, &Options::default());
+        let clock = connection.hello(Greeting::default()).await.unwrap().clock;
+        let refused = connection.start_call(ConversationId::group(1), clock.id(), 1, false).await;
+        assert_eq!(refused.unwrap_err().to_string(), "not_allowed: this server does not support calls");
+    }
+
+    #[tokio::test]
     async fn an_older_server_is_not_asked_to_open_a_room() {
         let (ours, theirs) = tokio::io::duplex(4096);
         tokio::spawn(serve_without_threads(theirs));

@@ -12,8 +12,6 @@ mod timeline;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use skein_ids::{ConversationId, SeqId};
 use skein_model::Code;
 use tokio::time::{Instant, sleep_until};
@@ -23,14 +21,11 @@ pub use timeline::{RoomMessage, RoomTimeline};
 
 use self::position::{Position, Progress};
 use crate::connection::WatchReader;
-use crate::session::is_retryable;
+use crate::session::{Connect, is_retryable};
 use crate::{
     Backoff, Connection, Error, MessageClock, Options, Outgoing, Refusal, Session, SessionOptions, SessionSender,
     Stored,
 };
-
-/// Waits for an open connection, and returns it with its session. An error is final.
-pub(crate) type Connect = dyn Fn() -> BoxFuture<'static, Result<(SessionSender, Connection), Error>> + Send + Sync;
 
 /// A group that is watched without joining it. The first call of [`Room::next`] begins the watch, and dropping the room
 /// ends it. In between, it continues through reconnects.
@@ -57,12 +52,7 @@ impl SessionSender {
     /// Opens a room on this session. Another task must consume the session's events meanwhile, unless the [`Session`]
     /// has been dropped.
     pub fn open_room(&self, group: ConversationId) -> Room {
-        let sender = self.clone();
-        let connect = move || {
-            let sender = sender.clone();
-            async move { sender.wait_for_open_connection().await.map(|connection| (sender, connection)) }.boxed()
-        };
-        Room::new(group, Box::new(connect))
+        Room::new(group, self.connector())
     }
 }
 

@@ -10,7 +10,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use skein_ids::{ConversationId, SeqId};
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::DeviceClass;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -179,6 +181,9 @@ pub struct SessionSender {
     end: watch::Receiver<Option<SessionEnd>>,
 }
 
+/// Waits for an open connection, and returns it with its session. An error is final.
+pub(crate) type Connect = dyn Fn() -> BoxFuture<'static, Result<(SessionSender, Connection), Error>> + Send + Sync;
+
 /// The reason for which a session has ended.
 type SessionEnd = (Error, Option<SessionOver>);
 
@@ -277,7 +282,7 @@ impl Session {
         }
     }
 
-    /// The roots of the replies among the events that were returned last.
+    /// The roots of the replies, and the calls, among the events that were returned last.
     pub fn thread_roots(&self) -> &ThreadRoots {
         &self.roots
     }
@@ -412,6 +417,11 @@ impl SessionSender {
         self.current.borrow().as_ref().map(|current| (current.connection.clone(), current.clock))
     }
 
+    /// Returns the signed-in user's id, or `None` while disconnected.
+    pub(crate) fn current_user(&self) -> Option<UserId> {
+        self.current.borrow().as_ref().map(|current| current.user.id)
+    }
+
     /// The conversations whose missed records the server fails to return, as when its copy is damaged. Their later
     /// records wait, while the session keeps trying. Other conversations are not affected.
     pub fn unreadable_conversations(&self) -> BTreeSet<ConversationId> {
@@ -448,6 +458,15 @@ impl SessionSender {
             Some(current) => Ok(current.connection),
             None => Err(self.end_reason().await),
         }
+    }
+
+    pub(crate) fn connector(&self) -> Box<Connect> {
+        let sender = self.clone();
+        let connect = move || {
+            let sender = sender.clone();
+            async move { sender.wait_for_open_connection().await.map(|connection| (sender, connection)) }.boxed()
+        };
+        Box::new(connect)
     }
 
     async fn end_reason(&self) -> Error {

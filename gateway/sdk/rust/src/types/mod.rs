@@ -3,6 +3,7 @@
 //! those requests.
 
 mod account;
+mod call;
 mod change;
 mod conversation;
 mod cursor;
@@ -16,6 +17,7 @@ mod thread;
 
 pub(crate) use account::read_claims;
 pub use account::{Tokens, User};
+pub use call::{Call, CallAccess, CallId, CallPush, CallSignal, CallState, CallSummary, IceServer, LiveKitAccess};
 pub use conversation::Conversation;
 pub use cursor::Step;
 pub use interest::{Head, Interest};

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod absence;
+mod calls;
 mod damage;
 mod files;
 mod harness;

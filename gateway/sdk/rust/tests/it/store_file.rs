@@ -79,6 +79,12 @@ fn a_store_of_version_7_keeps_the_same() {
     assert_store_is_whole("store_v7.sqlite");
 }
 
+/// The same store, with version 8 of the schema.
+#[test]
+fn a_store_of_version_8_keeps_the_same() {
+    assert_store_is_whole("store_v8.sqlite");
+}
+
 fn assert_store_is_whole(name: &str) {
     let dir = tempfile::tempdir().unwrap();
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it");

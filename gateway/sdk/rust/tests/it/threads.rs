@@ -52,7 +52,8 @@ async fn the_replies_that_an_earlier_release_stored_as_quotes_join_their_threads
     // Version 6 has no column for the thread.
     let database = rusqlite::Connection::open(server.store_path("bob")).unwrap();
     let undo = "DROP INDEX thread_replies; ALTER TABLE messages DROP COLUMN thread; ALTER TABLE queue DROP COLUMN thread; \
-                ALTER TABLE unconfirmed DROP COLUMN thread; PRAGMA user_version = 6";
+                ALTER TABLE unconfirmed DROP COLUMN thread; ALTER TABLE messages DROP COLUMN call; \
+                PRAGMA user_version = 6";
     database.execute_batch(undo).unwrap();
 
     let mut bob = server.start_device("bob").await;

@@ -509,10 +509,8 @@ impl Driver {
 fn take_group(out: &mut Vec<Event>, known: &ThreadRoots) -> EventGroup {
     let mut roots = ThreadRoots::default();
     for event in out.iter() {
-        if let Event::Record(record) = event
-            && let Some(root) = known.of(record)
-        {
-            roots.insert(record, root);
+        if let Event::Record(record) = event {
+            roots.copy_from(known, record);
         }
     }
     (std::mem::take(out), roots)

@@ -16,6 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::FutureExt;
 use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::{Code, Extras};
 use tokio::sync::{Mutex, Notify, mpsc, watch};
@@ -23,9 +24,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::tables::repeat_after_repair;
 use super::{QueueChange, QueueId, QueuedMessage, Store, StoreError};
-use crate::session::is_retryable;
+use crate::session::{Connect, is_retryable};
 use crate::{
-    Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionOver,
+    Calls, Connection, Conversation, Error, Event, HistoryQuery, Outgoing, SessionControl, SessionOptions, SessionOver,
     SessionSender, StreamWriter, Tls, TokenSource, Transfers,
 };
 
@@ -173,6 +174,12 @@ impl Client {
         Ok(link.sender.open_stream_in_thread(conversation, root, extras).await?)
     }
 
+    /// Begins to follow the user's calls, until the result is dropped or the client stops. Open one for the device, and
+    /// keep it. This works while offline too, and must be called within a tokio runtime.
+    pub fn open_calls(&self) -> Calls {
+        Calls::spawn(self.connector())
+    }
+
     /// Queues a message that the server refused for sending again, as a new message. A lost edit is made again
     /// instead. Returns `None` if `id` does not identify a refused message.
     pub async fn retry(&self, id: QueueId) -> Result<Option<QueueId>, StoreError> {
@@ -266,6 +273,21 @@ impl Client {
     /// Stops the client. Queued messages stay in the store, for the next client to send.
     pub fn close(&self) {
         self.shared.stop.cancel();
+    }
+
+    fn connector(&self) -> Box<Connect> {
+        let (link, stop) = (self.shared.link.subscribe(), self.shared.stop.clone());
+        let connect = move || {
+            let (mut link, stop) = (link.clone(), stop.clone());
+            let is_open = |link: &Option<SessionConnection>| link.as_ref().is_some_and(|it| !it.connection.is_closed());
+            async move {
+                let open = stop.run_until_cancelled(link.wait_for(is_open)).await.and_then(|link| link.ok()?.clone());
+                let stopped = || Error::Closed { reason: "the client has stopped".into() };
+                open.map(|link| (link.sender, link.connection)).ok_or_else(stopped)
+            }
+            .boxed()
+        };
+        Box::new(connect)
     }
 
     /// Changes the send queue, and wakes the loops that work on it even if the caller has stopped waiting.

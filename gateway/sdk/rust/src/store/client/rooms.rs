@@ -2,13 +2,12 @@
 
 use std::io::Cursor;
 
-use futures::FutureExt;
 use skein_ids::{ConversationId, MediaId};
 use skein_model::MediaAbout;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncSeek};
 
-use super::{Client, SessionConnection, Store, StoreError};
+use super::{Client, Store, StoreError};
 use crate::store::NewFile;
 use crate::store::description::write_description;
 use crate::{Error, Outgoing, Room, sha256_of};
@@ -16,18 +15,7 @@ use crate::{Error, Outgoing, Room, sha256_of};
 impl Client {
     /// Opens a room. Nothing of it is stored, and it ends when the client stops. This works while offline too.
     pub fn open_room(&self, group: ConversationId) -> Room {
-        let (link, stop) = (self.shared.link.subscribe(), self.shared.stop.clone());
-        let connect = move || {
-            let (mut link, stop) = (link.clone(), stop.clone());
-            let is_open = |link: &Option<SessionConnection>| link.as_ref().is_some_and(|it| !it.connection.is_closed());
-            async move {
-                let open = stop.run_until_cancelled(link.wait_for(is_open)).await.and_then(|link| link.ok()?.clone());
-                let stopped = || Error::Closed { reason: "the client has stopped".into() };
-                open.map(|link| (link.sender, link.connection)).ok_or_else(stopped)
-            }
-            .boxed()
-        };
-        Room::new(group, Box::new(connect))
+        Room::new(group, self.connector())
     }
 
     /// Uploads files and adds them to a message for [`Room::post`], as [`Client::send_with_files`] would. Nothing is

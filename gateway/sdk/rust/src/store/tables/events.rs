@@ -20,7 +20,7 @@ impl Store {
         self.apply_with_threads(events, &ThreadRoots::default())
     }
 
-    /// Like [`Store::apply`], and puts replies into their threads. `roots` is from
+    /// Like [`Store::apply`], and stores threads and calls too. `roots` is from
     /// [`Session::thread_roots`](crate::Session::thread_roots).
     pub fn apply_with_threads(&self, events: &[Event], roots: &ThreadRoots) -> Result<(), StoreError> {
         self.write(|tables| tables.apply_events(events, roots))
@@ -84,7 +84,7 @@ impl Tables<'_> {
         }
         self.note_writer(record)?;
         self.apply_content(&row, record)?;
-        self.save_thread_root(record, roots)?;
+        self.save_thread_and_call(record, roots)?;
         self.change_members(record)?;
         self.change_nicknames(record)?;
         self.save_conversation(&row)

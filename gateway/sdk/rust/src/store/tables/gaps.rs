@@ -47,7 +47,7 @@ impl Store {
                     row.note_change(record);
                     row.advance_state(record, tables.user);
                     tables.apply_content(&row, record)?;
-                    tables.save_thread_root(record, roots)?;
+                    tables.save_thread_and_call(record, roots)?;
                     tables.save_conversation(&row)?;
                 }
             }

@@ -109,7 +109,7 @@ impl Store {
             let mut added = 0;
             for record in page.records.into_iter().filter(is_stored_itself) {
                 added += usize::from(tables.add_message(&row, record.clone())?);
-                tables.save_thread_root(&record, &page.roots)?;
+                tables.save_thread_and_call(&record, &page.roots)?;
             }
             Ok(Some(added))
         })
@@ -146,7 +146,7 @@ impl Tables<'_> {
              ON CONFLICT (conversation, seq_id) DO UPDATE \
              SET expires_at = nullif(?4, 0), quoted_seq_id = ?5, is_incoming = ?7, mentions_user = ?8, \
                  is_changed = is_changed OR ?9, wire = ?10, is_streaming = ?11, author = ?12, quoted_author = ?13, \
-                 thread = iif(?14, NULL, thread) \
+                 thread = iif(?14, NULL, thread), call = iif(?14, NULL, call) \
              RETURNING id",
             params![
                 message.conversation.to_bytes(),

@@ -29,6 +29,7 @@ use crate::StreamSnapshot;
 
 mod account;
 mod audit;
+mod calls;
 mod codec;
 mod conversation_row;
 mod conversations;

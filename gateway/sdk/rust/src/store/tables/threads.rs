@@ -79,8 +79,13 @@ impl Store {
 }
 
 impl Tables<'_> {
-    /// Puts a message that has just been stored into its thread, if it has one.
-    pub(super) fn save_thread_root(&self, message: &Record, roots: &ThreadRoots) -> Result<(), StoreError> {
+    /// Stores what a record that has just been applied cannot hold itself.
+    pub(super) fn save_thread_and_call(&self, record: &Record, roots: &ThreadRoots) -> Result<(), StoreError> {
+        self.save_thread_root(record, roots)?;
+        roots.call_info_of(record).map_or(Ok(()), |call| self.save_call(record, call))
+    }
+
+    fn save_thread_root(&self, message: &Record, roots: &ThreadRoots) -> Result<(), StoreError> {
         let Some(root) = roots.of(message) else { return Ok(()) };
         let sql = "UPDATE messages SET thread = ?3 WHERE conversation = ?1 AND seq_id = ?2 AND thread IS NULL";
         if self.database.execute(sql, (message.conversation.to_bytes(), message.seq_id.0, root.0.min(SEQ_ID_MAX)))? > 0

@@ -108,7 +108,8 @@ impl Tables<'_> {
         let sql = "UPDATE queue SET edit_of = NULL, refusal = ?1 WHERE edit_of IS NOT NULL";
         self.execute(sql, (encode_refusal(&lost_refusal("edit")),))?;
         self.execute("UPDATE unconfirmed SET edit_of = NULL", [])?;
-        let sql = "SELECT wire FROM messages WHERE author = ?1 ORDER BY conversation, seq_id";
+        // A call's message cannot be sent again.
+        let sql = "SELECT wire FROM messages WHERE author = ?1 AND call IS NULL ORDER BY conversation, seq_id";
         for message in self.query_all(sql, (self.user.0,), decode_record)?.into_iter().filter(is_sendable) {
             let is_on_server = forks.get(&message.conversation).is_some_and(|&fork| message.seq_id <= fork);
             if !is_on_server || message.is_edited() {

@@ -145,7 +145,7 @@ impl Tables<'_> {
             let seq = record.seq_id;
             recalled.extend(record.removed.then_some(seq));
             if self.replace_message(row, record.clone())? {
-                self.save_thread_root(&record, &page.roots)?;
+                self.save_thread_and_call(&record, &page.roots)?;
                 gone.remove(&seq);
             }
         }
