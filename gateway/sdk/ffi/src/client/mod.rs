@@ -3,6 +3,7 @@
 
 mod account;
 mod call;
+mod calls;
 mod contacts;
 mod conversations;
 mod files;
@@ -50,6 +51,8 @@ pub struct SkeinClient {
     last_send: Mutex<Option<oneshot::Receiver<()>>>,
     /// Cancels the latest call of `set_push_token`.
     push_registration: Mutex<CancellationToken>,
+    /// The same for `set_voip_push_token`.
+    voip_registration: Mutex<CancellationToken>,
     // The calls that a shutdown waits for. It is closed when a shutdown is requested.
     uncancellable_calls: TaskTracker,
 }
@@ -60,6 +63,7 @@ impl SkeinClient {
             device,
             last_send: Mutex::new(None),
             push_registration: Mutex::default(),
+            voip_registration: Mutex::default(),
             uncancellable_calls: TaskTracker::new(),
         }
     }

@@ -1,10 +1,11 @@
 //! The device's registration for push notifications.
 //!
-//! Invariant: a call ends the earlier one that still waits, so an old token does not replace a new one.
+//! Invariant: a call ends the earlier one of its kind that still waits, so an old token does not replace a new one.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -30,12 +31,18 @@ impl SkeinClient {
         token: String,
         cancellation: Option<Arc<Cancellation>>,
     ) -> Result<(), SkeinError> {
-        let replaced = self.replace_push_registration();
-        let registration = self.device.run(|device| async move {
-            let work = unless_cancelled(cancellation, register_when_connected(device, provider, token));
-            replaced.run_until_cancelled(Box::pin(work)).await.ok_or_else(SkeinError::cancelled)?
-        });
-        registration.await
+        self.register_push_token(&self.push_registration, provider, token, cancellation).await
+    }
+
+    /// Like `setPushToken`, for the PushKit token with which an iOS app rings. `provider` is the same name as there.
+    #[uniffi::method(default(cancellation = None))]
+    pub async fn set_voip_push_token(
+        &self,
+        provider: String,
+        token: String,
+        cancellation: Option<Arc<Cancellation>>,
+    ) -> Result<(), SkeinError> {
+        self.register_push_token(&self.voip_registration, format!("{provider}.voip"), token, cancellation).await
     }
 
     /// Returns the server's Web Push provider, or null if it has none. A UnifiedPush app registers with its key, and
@@ -46,7 +53,8 @@ impl SkeinClient {
 
     /// Stops the device's push notifications. Signing out does that too.
     pub async fn remove_push_token(&self) -> Result<(), SkeinError> {
-        self.replace_push_registration();
+        replace_registration(&self.push_registration);
+        replace_registration(&self.voip_registration);
         let name = self.device.name.clone();
         self.device.request(|connection| async move { connection.remove_device(&name).await }).await
     }
@@ -59,12 +67,27 @@ pub fn web_push_token(endpoint: String, public_key: String, auth_secret: String)
 }
 
 impl SkeinClient {
-    /// Cancels the registration that waits, and returns the token that cancels the next.
-    fn replace_push_registration(&self) -> CancellationToken {
-        let mut current = self.push_registration.lock();
-        std::mem::take(&mut *current).cancel();
-        current.clone()
+    async fn register_push_token(
+        &self,
+        latest: &Mutex<CancellationToken>,
+        provider: String,
+        token: String,
+        cancellation: Option<Arc<Cancellation>>,
+    ) -> Result<(), SkeinError> {
+        let replaced = replace_registration(latest);
+        let registration = self.device.run(|device| async move {
+            let work = unless_cancelled(cancellation, register_when_connected(device, provider, token));
+            replaced.run_until_cancelled(Box::pin(work)).await.ok_or_else(SkeinError::cancelled)?
+        });
+        registration.await
     }
+}
+
+/// Cancels the registration that waits, and returns the token that cancels the next.
+fn replace_registration(latest: &Mutex<CancellationToken>) -> CancellationToken {
+    let mut current = latest.lock();
+    std::mem::take(&mut *current).cancel();
+    current.clone()
 }
 
 async fn register_when_connected(device: Arc<Device>, provider: String, token: String) -> Result<(), SkeinError> {

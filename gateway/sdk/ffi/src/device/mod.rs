@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use skein_client::store::{Client, Store, StoreError};
-use skein_client::{ClientMsgId, Connection, ConversationId, Error, TokenSource, User};
+use skein_client::{Calls, ClientMsgId, Connection, ConversationId, Error, TokenSource, User};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -41,6 +41,7 @@ pub(crate) struct Device {
     pub transient: Mutex<Transient>,
     pub subscriptions: Subscriptions,
     pub events: EventQueues,
+    pub calls: Calls,
     focuses: Mutex<Focuses>,
     /// Cancelled when a shutdown begins.
     pub stop: CancellationToken,
@@ -59,6 +60,7 @@ impl Device {
         let name = setup.session.device.clone();
         let (client, updates) = Client::start(&setup.server, setup.session, tokens, setup.store);
         let device = Arc::new(Device {
+            calls: client.open_calls(),
             client: Mutex::new(Some(client)),
             name,
             user: Mutex::new(user),

@@ -7,6 +7,7 @@
 //! Invariant: a value counts as delivered only in the last step of `next`, which does not wait. A cancelled `next`
 //! therefore leaves its value to the following one.
 
+mod calls;
 mod download;
 mod events;
 mod feed;
@@ -16,6 +17,7 @@ mod room;
 mod state;
 mod timeline;
 
+pub use calls::CallEventStream;
 pub use download::FileDownload;
 pub use events::EventStream;
 pub(crate) use feed::Feed;

@@ -3,8 +3,8 @@
 use skein_client::{ReactionCount, ReaderPage, RecordKind, Refusal, StreamState};
 
 use super::{
-    FileAttachment, FileProgress, GroupNotice, MessageThread, OutgoingFile, PendingFile, UserSummary, signed_count,
-    to_strings,
+    FileAttachment, FileProgress, GroupNotice, MessageCall, MessageThread, OutgoingFile, PendingFile, UserSummary,
+    signed_count, to_strings,
 };
 
 /// A message in its newest version: one of the history, or one that waits in the send queue.
@@ -74,6 +74,9 @@ pub struct ChatMessage {
     /// Set if this message has replies, even after it is removed.
     #[uniffi(default = None)]
     pub thread: Option<MessageThread>,
+    /// Set if this is the stored message of a call. `text` is then English, so word it from this. It cannot be edited.
+    #[uniffi(default = None)]
+    pub call: Option<MessageCall>,
 }
 
 /// The result of editing or cancelling a queued message.

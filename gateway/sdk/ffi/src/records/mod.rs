@@ -2,6 +2,7 @@
 //!
 //! Invariant: no name is that of a common type of Kotlin, Android, Swift, Foundation or SwiftUI.
 
+mod call;
 mod conversation;
 mod device;
 mod event;
@@ -14,6 +15,7 @@ mod search;
 mod state;
 mod thread;
 
+pub use call::{CallCredentials, ChatCall, ChatCallEvent, MessageCall};
 pub use conversation::{ConversationList, ConversationSummary, TimelineSnapshot};
 pub use device::{DeviceKind, SignedInDevice, WebPushProvider};
 pub use event::{ClientEvent, UserSignalPage};

@@ -8,8 +8,8 @@ use super::View;
 use crate::error::SkeinError;
 use crate::live::Topic;
 use crate::records::{
-    ChatMessage, DeliveryStatus, FileAttachment, FileProgress, MessageKind, MessageReaction, MessageStreamState,
-    PendingFile, QuotedMessage, SendRefusal, optional_time, signed, to_strings,
+    ChatMessage, DeliveryStatus, FileAttachment, FileProgress, MessageCall, MessageKind, MessageReaction,
+    MessageStreamState, PendingFile, QuotedMessage, SendRefusal, optional_time, signed, to_strings,
 };
 
 impl View<'_> {
@@ -68,6 +68,7 @@ impl View<'_> {
             record.membership.as_ref().map_or(record.sender, |change| change.actor),
             FileAttachment::described_in(extras),
         );
+        let call = self.store.call(record.conversation, record.seq_id)?.map(MessageCall::from);
         Ok(ChatMessage {
             id: key_of(record, is_own),
             conversation: record.conversation.to_string(),
@@ -86,7 +87,7 @@ impl View<'_> {
             media: to_strings(&extras.media),
             extra: if files.is_some() { String::new() } else { extras.extra.clone() },
             reactions: record.changes.reactions.iter().cloned().map(MessageReaction::from).collect(),
-            edited_at_ms: optional_time(record.changes.edited_at).filter(|_| record.is_edited()),
+            edited_at_ms: optional_time(record.changes.edited_at).filter(|_| record.is_edited() && call.is_none()),
             expires_at_ms: optional_time(record.expires_at),
             is_removed: record.removed,
             status: if is_own { self.delivery_status(record)? } else { DeliveryStatus::Sent },
@@ -101,6 +102,7 @@ impl View<'_> {
             edit_of: None,
             thread_root: self.store.thread_root(record.conversation, record.seq_id)?.map(|root| signed(root.0)),
             thread: self.thread_of(record)?,
+            call,
         })
     }
 

@@ -47,6 +47,11 @@ extension SkeinClient {
         try await withCancellation { try await setPushToken(provider: provider, token: token, cancellation: $0) }
     }
 
+    /// Like `setPushToken`, for the PushKit token with which the app rings. `provider` is the same name as there.
+    public func setVoipPushToken(provider: String, token: String) async throws {
+        try await withCancellation { try await setVoipPushToken(provider: provider, token: token, cancellation: $0) }
+    }
+
     /// Posts to a room as a watcher, and returns the message's `seq` once the server has it. It needs a connection.
     public func postToRoom(room: String, message: OutgoingMessage) async throws -> Int64 {
         try await withCancellation { try await postToRoom(room: room, message: message, cancellation: $0) }

@@ -82,6 +82,7 @@ extension LiveSequence where Source == TimelineObserver {
     }
 }
 
+extension CallEventStream: LiveSource {}
 extension ConnectionObserver: LiveSource {}
 extension ContactsObserver: LiveSource {}
 extension ConversationListObserver: LiveSource {}

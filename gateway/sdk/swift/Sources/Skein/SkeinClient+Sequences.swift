@@ -60,4 +60,10 @@ extension SkeinClient {
     public func eventUpdates() -> LiveSequence<EventStream> {
         LiveSequence(events(), of: self)
     }
+
+    /// The rings, changes and signals of the user's calls. Events wait until they are read, and each goes to one
+    /// sequence, so keep one for the whole app.
+    public func callEventUpdates() -> LiveSequence<CallEventStream> {
+        LiveSequence(callEvents(), of: self)
+    }
 }

@@ -18,6 +18,12 @@ fun SkeinClient.connectionFlow(): Flow<ConnectionState> = observe(::observeConne
  */
 fun SkeinClient.eventFlow(): Flow<ClientEvent> = observe(::events) { next() }
 
+/**
+ * The rings, changes and signals of the user's calls, until the client closes. Events wait until they are collected,
+ * and each goes to one collector, so keep one for the whole app.
+ */
+fun SkeinClient.callEventFlow(): Flow<ChatCallEvent> = observe(::callEvents) { next() }
+
 /** The user's friends, friend requests and blocked users, now and when they change. */
 fun SkeinClient.contactsFlow(): Flow<List<ContactEntry>> = observe(::observeContacts) { next() }
 
