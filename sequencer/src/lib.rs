@@ -109,6 +109,8 @@ pub use command::{
 #[doc(hidden)]
 pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, RoomEdit, SplitStep};
 #[doc(hidden)]
+pub use command::{CallChange, ChangeCall, StartCall};
+#[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;
 #[doc(hidden)]

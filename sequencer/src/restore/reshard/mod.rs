@@ -129,6 +129,8 @@ impl Resharding {
         own.unfinished = unfinished_tasks(sources, buckets).expect("the plan has checked the number of tasks");
         let streams = sources.iter().flat_map(|source| source.row.own.streams.list());
         own.streams = streams.copied().filter(|open| buckets.contains(&open.conversation.bucket())).collect();
+        let calls = sources.iter().flat_map(|source| source.row.own.calls.iter());
+        own.calls = calls.filter(|conversation| buckets.contains(&conversation.bucket())).collect();
         let trimmed = || sources.iter().map(|source| source.row.own.trimmed);
         own.trimmed.day = trimmed().map(|trimmed| trimmed.day).max().unwrap_or(0);
         own.trimmed.on_day = trimmed().filter(|old| old.day == own.trimmed.day).map(|old| old.on_day).sum();

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use logstore::RecordKind;
 use logstore::id::{
-    BodyHash, Bucket, ClientMsgId, ConversationId, HistoryId, LogIndex, MediaId, NodeId, Ordinal, SegmentOrdinal,
-    SeqId, ServerMsgId, ShardId, TimeMs, UserId,
+    BodyHash, Bucket, ClientMsgId, ConnectionId, ConversationId, HistoryId, LogIndex, MediaId, NodeId, Ordinal,
+    SegmentOrdinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
 use logstore::segment::Level as SegmentLevel;
 
@@ -64,7 +64,7 @@ pub(crate) use newtypes;
 
 newtypes!(RecordKind(u8), SegmentLevel(u8), Bucket(u16), ShardId(u16));
 newtypes!(BodyHash(u64), LogIndex(u64), MediaId(u64), NodeId(u64), Ordinal(u64), SegmentOrdinal(u64));
-newtypes!(SeqId(u64), ServerMsgId(u64), TimeMs(u64), UserId(u64));
+newtypes!(ConnectionId(u64), SeqId(u64), ServerMsgId(u64), TimeMs(u64), UserId(u64));
 newtypes!(ClientMsgId(u128), ConversationId(u128), HistoryId(u128));
 
 /// Implements [`Field`] for primitive types, by calling the [`Sink`] and [`Fields`] methods named after the type.

@@ -23,6 +23,7 @@ mod backend;
 #[doc(hidden)]
 pub mod batch;
 mod bot;
+mod call;
 mod cluster;
 mod contact;
 mod effect;
@@ -49,6 +50,8 @@ pub use account::{AccountSeed, People, Sessions};
 pub use backend::BackendStep;
 pub use batch::{Batch, BatchBuilder, encoded_len};
 pub use bot::BotStep;
+#[doc(hidden)]
+pub use call::{CallChange, ChangeCall, StartCall};
 pub use cluster::MapStep;
 pub use contact::{Befriended, ContactChange};
 pub use effect::Effect;
@@ -276,6 +279,12 @@ pub enum Command {
     /// Removes a message from the list of open streams. It appends no record.
     #[doc(hidden)]
     EndStream(MessageName),
+    /// Starts a call.
+    #[doc(hidden)]
+    StartCall(Box<StartCall>),
+    /// Answers or ends a call, or keeps it alive.
+    #[doc(hidden)]
+    ChangeCall(Box<ChangeCall>),
     /// Removes the bodies of all messages that a user sent in this shard before this command.
     Erase {
         /// The user.
@@ -398,6 +407,10 @@ layouts! {
         233 => Command::BeginStream(message);
         234 => Command::EndStream(message);
     }
+    since ELEVENTH {
+        221 => Command::StartCall(start);
+        222 => Command::ChangeCall(change);
+    }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);
     nested GroupBan(Box<GroupBan>);
@@ -441,6 +454,7 @@ impl Command {
             Command::GroupBan(ban) => Some((ban.group, &mut ban.checked_upto)),
             Command::RoomEdit(edit) => Some((edit.group, &mut edit.checked_upto)),
             Command::Edit(edit) => Some((edit.conversation, &mut edit.checked_upto)),
+            Command::StartCall(start) => Some((start.conversation, &mut start.checked_upto)),
             Command::React(react) => Some((react.conversation, &mut react.checked_upto)),
             Command::CountReactions(count) => Some((count.conversation, &mut count.checked_upto)),
             _ => None,

@@ -38,6 +38,8 @@ pub use bot::{Bot, BotKey, Bots};
 pub use cluster::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNode};
 pub use contact::{Peer, RelationRow};
 #[doc(hidden)]
+pub use conversation::call::{CallDevice, OpenCall};
+#[doc(hidden)]
 pub use conversation::daily_count::DailyCount;
 pub use conversation::upkeep::{Floor, Importing, Recalled, Upkeep};
 pub use conversation::{ConversationRow, DirectRow, GroupRow};
@@ -72,6 +74,8 @@ pub use report::{
     LatestReport, Report, ReportKey, ReportLog, ReportQueue, ReportQueueBuilder, ReportRate, ReportRow, ReportSubject,
     ReportedContent,
 };
+#[doc(hidden)]
+pub use shard::calls::OpenCalls;
 #[doc(hidden)]
 pub use shard::clock::ClockHistory;
 pub use shard::clock::SKEW_MS;

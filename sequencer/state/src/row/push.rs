@@ -7,6 +7,18 @@ use skein_model::FIXED_LIMITS;
 
 use crate::row::{AccountStatus, SessionUse, UserRow};
 
+impl Token {
+    /// Ends the provider's name in a VoIP token. No configured name has a dot, and it is refused below format level 11.
+    #[doc(hidden)]
+    pub const VOIP_SUFFIX: &str = ".voip";
+
+    /// Whether this is an iPhone's second token, which only rings.
+    #[doc(hidden)]
+    pub fn is_voip(&self) -> bool {
+        self.provider.ends_with(Token::VOIP_SUFFIX)
+    }
+}
+
 /// A device registered for push notifications.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PushToken {

@@ -15,7 +15,7 @@ impl Weigh for ConversationRow {
             let drafts = upkeep.drafts.iter().map(|draft| size_of_val(draft) + draft.1.len()).sum::<usize>();
             let lists = size_of_val(&upkeep.recalled[..]) + size_of_val(&upkeep.lifetimes[..]);
             let former = upkeep.first_name.as_ref().map_or(0, String::len) + size_of_val(&upkeep.former_inviters[..]);
-            size_of_val(&**upkeep) + lists + drafts + former
+            size_of_val(&**upkeep) + lists + drafts + former + upkeep.call.as_deref().map_or(0, size_of_val)
         });
         group + settings + upkeep
     }

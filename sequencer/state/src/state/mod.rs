@@ -88,6 +88,8 @@ pub use crate::row::{
     ReportSubject, ReportedContent,
 };
 #[doc(hidden)]
+pub use crate::row::{CallDevice, OpenCall, OpenCalls};
+#[doc(hidden)]
 pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow, SeqPage, ThreadReply, ThreadRow};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]

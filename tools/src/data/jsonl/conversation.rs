@@ -181,6 +181,8 @@ impl Keep {
             beyond_limit: _,
             last_imported_key: _,
             thread_roots,
+            // An import ends an open call.
+            call: _,
         } = row;
         let Floor { before, ordinal, time, trimmed_at: _ } = floor;
         Some(Keep {
@@ -208,6 +210,7 @@ impl Keep {
         };
         let (before, lifetimes, former_inviters) = (SeqId(self.before), self.lifetimes(), self.former_inviters());
         Upkeep {
+            call: None,
             floor: Floor { before, ordinal: Ordinal(self.ordinal), time: TimeMs(self.time_ms), trimmed_at: changed_at },
             recalled: self.recalled.into_iter().map(recalled).collect(),
             retention: self.retention.map(|Retention { age_ms, records }| sequencer::Retention { age_ms, records }),

@@ -42,6 +42,7 @@ const PART_LAST_IMPORTED_KEY: u8 = 20;
 const PART_THREAD_ROOTS: u8 = 21;
 const PART_ROOM: u8 = 22;
 const PART_EARLIER_PERIODS: u8 = 23;
+const PART_CALL: u8 = 24;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -162,6 +163,10 @@ impl StateRow for ConversationRow {
             out.u8(PART_EARLIER_PERIODS);
             put_periods(out, room.earlier);
         }
+        if let Some(call) = self.call() {
+            out.u8(PART_CALL);
+            out.field(call);
+        }
         out.u8(0);
     }
 
@@ -219,6 +224,7 @@ impl StateRow for ConversationRow {
                 PART_EARLIER_PERIODS if before == PART_ROOM => {
                     Arc::make_mut(self.settings.get_or_insert_default()).room.earlier = read_earlier_periods(f)?;
                 }
+                PART_CALL if self.has_version_2_fields() => self.optional_state_mut().call = Some(f.field()?),
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }
             before = part;

@@ -103,6 +103,7 @@ impl StateRow for ShardRow {
         if self.own.level >= crate::Level::TENTH {
             out.field(&self.own.streams);
         }
+        out.field(&self.own.calls);
     }
 
     fn has_version_2_fields(&self) -> bool {

@@ -1,5 +1,6 @@
 //! A conversation's row.
 
+pub(super) mod call;
 pub(super) mod daily_count;
 pub(super) mod upkeep;
 
@@ -37,7 +38,7 @@ pub struct ConversationRow {
 impl ConversationRow {
     /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
-        if self.thread_roots().is_some() || self.stored_room().is_some() {
+        if self.thread_roots().is_some() || self.stored_room().is_some() || self.call().is_some() {
             return Level::ELEVENTH;
         }
         if self.last_imported_key() != 0 {

@@ -1,6 +1,7 @@
 //! Per-shard state that is not in any table: the shard's metadata row and the bounds of its dedup window (the period in
 //! which retries are recognized). The `Seal` command writes this state to a segment file.
 
+pub(super) mod calls;
 pub(super) mod clock;
 pub(super) mod erasures;
 pub(super) mod followers;

@@ -7,7 +7,9 @@ use logstore::id::{BodyHash, Bucket, HistoryId, NodeId, SeqId, ServerMsgId, Shar
 
 use super::split::SplitState;
 use crate::Level;
-use crate::row::{ClockHistory, Erasures, Layout, OpenStreams, PlaceIndexStage, ShardTable, Trimmed, Unfinished};
+use crate::row::{
+    ClockHistory, Erasures, Layout, OpenCalls, OpenStreams, PlaceIndexStage, ShardTable, Trimmed, Unfinished,
+};
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -48,6 +50,9 @@ pub struct OwnRow {
     /// The streamed messages that may still be open.
     #[doc(hidden)]
     pub streams: OpenStreams,
+    /// The conversations that have an open call.
+    #[doc(hidden)]
+    pub calls: OpenCalls,
     /// The storage format version (level) that the shard uses.
     pub level: Level,
     /// The shard's progress in building the place index, which lists the shards on which each user has a conversation.
@@ -86,6 +91,7 @@ impl OwnRow {
             trimmed: Trimmed::default(),
             unfinished: Unfinished::default(),
             streams: OpenStreams::default(),
+            calls: OpenCalls::default(),
             level: Level::FIRST,
             place_index: PlaceIndexStage::Off,
             splits: SplitState::default(),
@@ -148,6 +154,7 @@ impl OwnRow {
         (row.place_index, row.splits.indexed) = (self.place_index.of_child(), self.splits.indexed);
         row.unfinished = self.unfinished.filtered(|conversation| row.owns(conversation.bucket()));
         row.streams = self.streams.list().iter().copied().filter(|open| row.owns(open.conversation.bucket())).collect();
+        row.calls = self.calls.iter().filter(|conversation| row.owns(conversation.bucket())).collect();
         row
     }
 

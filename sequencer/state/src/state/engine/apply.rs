@@ -179,6 +179,8 @@ impl ShardState {
             Command::CountReactions(count) => self.count_reactions(&count, offset, out),
             Command::BeginStream(message) => self.begin_stream(message),
             Command::EndStream(message) => self.end_stream(message),
+            Command::StartCall(start) => self.start_call(&start, offset, out),
+            Command::ChangeCall(change) => self.change_call(&change, offset, out),
             Command::Erase { user } => self.begin_user_erasure(user, out.index),
             Command::Erased { user, upto } => Ok(self.finish_user_erasure(user, upto)),
             Command::Redact(step) => Ok(self.redact(*step, out.index)),

@@ -93,6 +93,8 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             touch(Key::Requests(react.conversation, react.actor));
         }
         Command::CountReactions(count) => keys_of_edit_or_reaction(count.conversation, count.actor, count.seq, touch),
+        Command::StartCall(start) => touch(Key::Conversation(start.conversation)),
+        Command::ChangeCall(call) => keys_of_edit_or_reaction(call.conversation, call.caller, call.seq, touch),
         Command::Import(step) => keys_of_import(step, touch),
         Command::People(people) => keys_of_account_command(people, touch),
         Command::Personal(change) => {

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use logstore::id::{BodyHash, ClientMsgId, ConnectionId, UserId};
 use logstore::{BodyPlace, RecordKind};
+use skein_model::CallInfo;
 
 use super::removal::hash_of_recall;
 use super::send::UNSEALED_RECORD_OVERHEAD_BYTES;
@@ -76,6 +77,18 @@ pub fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
             sender: count.actor,
             request: count.request,
             hash: count.hash(),
+        }),
+        Command::StartCall(start) => Some(RecordHeaderFields {
+            kind: CallInfo::KIND,
+            sender: start.caller,
+            request: start.request,
+            hash: start.hash(),
+        }),
+        Command::ChangeCall(change) => Some(RecordHeaderFields {
+            kind: RecordKind::EDIT,
+            sender: change.caller,
+            request: change.request,
+            hash: change.hash(),
         }),
         _ => None,
     }

@@ -1,10 +1,11 @@
 //! Messages. `send` is the hot path; `changes` applies edits and reactions, and `removal` recalls, trims and erases.
 //!
-//! The `thread` module indexes replies.
+//! The `thread` module indexes replies, and `call` keeps the state of calls.
 //! The `signal` module writes notifications to users' system logs. The `generated` module appends the records whose
 //! bodies the state machine produces, and the `body` module encodes and decodes those bodies.
 
 pub(super) mod body;
+mod call;
 mod changes;
 pub(super) mod generated;
 mod paged;

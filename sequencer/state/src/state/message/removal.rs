@@ -108,6 +108,7 @@ impl ShardState {
         let stored = self.append_generated_record(key, RecordKind::RECALL, asked, body, offset, out);
         self.mark_recalled(recall.conversation, Recalled { seq, ordinal, sender, recalled_at: out.index });
         self.clear_recalled_edits_and_reactions(recall.conversation, seq, out.index);
+        self.end_recalled_call(recall.conversation, seq);
         Outcome::Sent(stored)
     }
 

@@ -4,7 +4,7 @@
 //! shard, which maps the token to its user.
 //!
 //! Invariants: if two users register the same token, the later user gets it, and the shard with the earlier user's
-//! account is notified. A device has one token, and each token list is bounded. Ending a session need not update
+//! account is notified. A device has one token and at most one VoIP token, and each token list is bounded. Ending a session need not update
 //! tokens, because code that reads a token checks whether the device's session has ended.
 
 use logstore::id::{ConversationId, UserId};
@@ -34,7 +34,8 @@ impl ShardState {
         // A minted token registers for its session, which outlasts the token.
         new.session = user.session_use(new.session).map_or(new.session, |known| known.session);
         let mut row = self.tables.tokens.get(&home).cloned().unwrap_or_default();
-        let mut gone = row.take(|old| old.device == new.device || old.token == new.token || !old.is_awake(user, now));
+        let is_replaced = |old: &PushToken| old.device == new.device && old.token.is_voip() == new.token.is_voip();
+        let mut gone = row.take(|old| is_replaced(old) || old.token == new.token || !old.is_awake(user, now));
         self.check_room(self.target(PushTokensRow::place(&new.token))?)?;
         let held = TokenHeld { user: new.user, token: new.token.clone(), since: new.since };
         gone.retain(|old| old.token != new.token);

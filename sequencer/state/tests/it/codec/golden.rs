@@ -138,7 +138,7 @@ fn every_command_requires_its_expected_format_level() {
             26 if matches!(&command, Command::Redact(step) if matches!(**step, Redaction::Changes { .. } | Redaction::SentGreeting { .. })) => {
                 Level::ELEVENTH
             }
-            173 | 216..=219 | 249 => Level::ELEVENTH,
+            173 | 216..=219 | 221 | 222 | 249 => Level::ELEVENTH,
             26 => Level::SECOND,
             220 => Level::EIGHTH,
             130..=132 => Level::THIRD,
@@ -188,6 +188,7 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         metadata_copy_cases,
         split_cases,
         stream_cases,
+        call_cases,
         group_edit_cases,
         extra_and_pin_cases,
         member_cases,
@@ -525,6 +526,32 @@ fn stream_cases() -> Vec<GoldenCase> {
     let message = skein_state::MessageName { conversation: CHAT, sender: ANN, id: REQUEST };
     let fields = || le![101u128, 102u64, 104u128];
     vec![(Command::BeginStream(message), 233, fields()), (Command::EndStream(message), 234, fields())]
+}
+
+fn call_cases() -> Vec<GoldenCase> {
+    use skein_state::{CallChange, ChangeCall, StartCall};
+    let (conversation, caller, request, connection) = (CHAT, ANN, REQUEST, logstore::id::ConnectionId(3));
+    let start = StartCall {
+        conversation,
+        caller,
+        request,
+        checked_upto: 1,
+        endpoint: 2,
+        connection,
+        is_video: true,
+        ring_ms: 4,
+    };
+    let change = |change, fields: Vec<u8>| {
+        let command = ChangeCall { conversation, seq: SeqId(1), caller, request, change };
+        (Command::ChangeCall(Box::new(command)), 222, le![101u128, 1u64, 102u64, 104u128, fields])
+    };
+    vec![
+        (Command::StartCall(Box::new(start)), 221, le![101u128, 102u64, 104u128, 1u64, 2u64, 3u64, true, 4u64]),
+        change(CallChange::Answer { user: BEN, endpoint: 2, connection }, le![1u8, 103u64, 2u64, 3u64]),
+        change(CallChange::KeepAlive { user: BEN, endpoint: 2, connection }, le![2u8, 103u64, 2u64, 3u64]),
+        change(CallChange::End { user: BEN, endpoint: Some(2), silence_ms: 3 }, le![3u8, 103u64, true, 2u64, 3u64]),
+        change(CallChange::TimeOut { heard_at: None }, le![4u8, false]),
+    ]
 }
 
 fn metadata_copy_cases() -> Vec<GoldenCase> {

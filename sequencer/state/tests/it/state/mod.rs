@@ -6,6 +6,7 @@ mod accounts;
 mod backend;
 mod bans;
 mod bots;
+mod calls;
 mod changes;
 mod clocks;
 mod dedup;

@@ -143,6 +143,14 @@ fn any_optional_conversation_state() -> impl Strategy<Value = Upkeep> {
                 paged_recalls: None,
                 beyond_limit: Default::default(),
                 last_imported_key: 0,
+                call: changed.filter(|[first, _]| first % 3 == 0).map(|[seq, time]| {
+                    let (connection, heard_at) = (logstore::id::ConnectionId(time), TimeMs(time));
+                    let caller =
+                        skein_state::state::CallDevice { user: UserId(seq), endpoint: time, connection, heard_at };
+                    let answer = (time % 2 == 0).then_some((caller, heard_at));
+                    let (seq, rings_until) = (SeqId(seq), heard_at);
+                    Box::new(skein_state::state::OpenCall { seq, is_video: true, rings_until, caller, answer })
+                }),
                 thread_roots: changed
                     .filter(|[first, _]| first % 2 == 0)
                     .map(|[first, last]| (SeqId(first), SeqId(last))),

@@ -108,6 +108,9 @@ impl Row {
                 if level >= Level::TENTH {
                     row.own.streams = f.field()?;
                 }
+                if level >= Level::ELEVENTH {
+                    row.own.calls = f.field()?;
+                }
                 Row::Shard(Box::new(row))
             }
             Key::Erased(_) => Row::Erased(StateRow::decode(version, &mut f)?),
