@@ -37,8 +37,8 @@ pub(crate) fn validate_extras(extras: &[u8]) -> Option<RequestError> {
     if extras.is_empty() || extras.len() > EXTRAS_BYTES_MAX {
         return too_long("extras", EXTRAS_BYTES_MAX);
     }
-    let decoded = ThreadedExtras::decode(extras).map(|all| all.extras);
-    let Ok(Extras { preview, mentions, reply_to, media, extra, stream, .. }) = decoded else {
+    let decoded = ThreadedExtras::decode(extras).map(|all| (all.extras, all.call));
+    let Ok((Extras { preview, mentions, reply_to, media, extra, stream, .. }, call)) = decoded else {
         return Some(RequestError::new(Code::BadBody, "the message's extras cannot be decoded"));
     };
     match reply_to {
@@ -46,6 +46,7 @@ pub(crate) fn validate_extras(extras: &[u8]) -> Option<RequestError> {
         _ if !matches!(stream, 0 | Extras::STREAM_FINISHED | Extras::STREAM_INTERRUPTED) => {
             Some(RequestError::new(Code::BadField, "stream: only message.stream_open opens a stream"))
         }
+        _ if call.is_some() => Some(RequestError::new(Code::BadField, "call: only call.start makes a message a call")),
         _ if preview.len() > PREVIEW_BYTES_MAX => too_long("preview", PREVIEW_BYTES_MAX),
         _ if extra.len() > EXTRA_BYTES_MAX => too_long("extra", EXTRA_BYTES_MAX),
         _ if mentions.len() > MENTIONS_MAX => Some(RequestError::new(

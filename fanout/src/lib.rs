@@ -61,5 +61,5 @@ pub use scheduling::yielding::yield_now;
 #[doc(hidden)]
 pub use search::{delete_search_indexes, text::MatchedRanges};
 #[doc(hidden)]
-pub use skein_model::ThreadedExtras;
+pub use skein_model::{CallInfo, ThreadedExtras};
 pub use skein_model::{Changes, Code, Fault, Forwarded, ForwardedMessage, Limit, Limits, ReactionCount, RequestError};

@@ -11,6 +11,6 @@ pub use crate::outbound::http::signed as webhook;
 pub use crate::outbound::push::Notification as Notice;
 pub use crate::outbound::push::{InLog, Notification, Provider, ProviderOptions, Providers, PushTarget, options};
 #[doc(hidden)]
-pub use crate::outbound::push::{Retraction, RetractionCause, generate_web_push_key};
+pub use crate::outbound::push::{Retraction, RetractionCause, Ring, generate_web_push_key};
 pub use crate::outbound::settings::{Secret, SetupError, read_secret};
 pub use crate::service::push::worker::{PushOptions, WhoIsThere, start};

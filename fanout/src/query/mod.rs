@@ -48,6 +48,8 @@ pub(crate) enum QueryKind {
     AppendPiece = 50,
     RelayPiece = 51,
     StreamText = 52,
+    PushCall = 53,
+    PushCallSignal = 54,
     ErasureTimes = 60,
 }
 
@@ -124,6 +126,16 @@ pub(crate) async fn ask_leader<Q: Query>(
 /// Runs a query on the replica of one node, once that has applied everything that this node has.
 pub(crate) async fn ask_node<Q: Query>(shard: &ShardHandle, node: NodeId, query: Q) -> Result<Q::Reply, RequestError> {
     decode(Q::KIND, shard.query_on(node, Q::KIND as u8, query.encode_to_vec().into()).await?)
+}
+
+/// The other nodes that are up and have a replica of a conversation's shard.
+pub(crate) fn other_replica_nodes(sequencer: &Sequencer, conversation: ConversationId) -> Vec<NodeId> {
+    let mut nodes = match sequencer.has_placement() {
+        true => sequencer.handle_of(conversation).nodes().to_vec(),
+        false => sequencer.nodes().into_iter().map(|other| other.node).collect(),
+    };
+    nodes.retain(|node| sequencer.hears(*node));
+    nodes
 }
 
 /// Runs a query on every live shard of one table. Fails if any of them fails.

@@ -19,6 +19,7 @@ use sequencer::state::{
 };
 use skein_model::{Changes, ReactionCount};
 
+use crate::read::calls::close_unless_open;
 use crate::read::pages::RecordSource;
 use crate::read::quotes::{strip_quote_before, strip_stale_quotes};
 use crate::read::streams::{ended_streams, mark_interrupted};
@@ -102,6 +103,7 @@ impl ChangeSet {
                     changes.insert(record.head.seq, said);
                 }
             }
+            close_unless_open(record, self.upkeep.as_deref());
             bytes += record.body.len();
             fitting += 1;
         }

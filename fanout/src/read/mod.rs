@@ -10,6 +10,7 @@
 
 pub(crate) mod activity;
 pub(crate) mod blocks;
+pub(crate) mod calls;
 pub(crate) mod changes;
 pub(crate) mod directory;
 pub(crate) mod expiry;

@@ -8,6 +8,7 @@ use logstore::{RecordHead, RecordKind};
 use prost::Message;
 use sequencer::state::{EditBody, MemberRow, StateView};
 use sequencer::{MessageName, Record};
+use skein_model::CallInfo;
 
 use crate::{Extras, ThreadedExtras, extras};
 
@@ -39,14 +40,18 @@ pub(super) fn mark_interrupted(Record { head, body }: &mut Record) {
 }
 
 /// Returns the message that a record completes, if any. A streamed message is completed by the edit that ends its
-/// stream, and any other message by its own record. A stream that ends without text completes nothing.
+/// stream, a call by the edit that says it was missed, and any other message by its own record. A stream that ends without
+/// text completes nothing.
 pub(crate) fn completed_message(record: Record) -> Option<Record> {
     if record.head.kind != RecordKind::EDIT {
-        return (record.head.kind.is_countable() && !is_placeholder(&record)).then_some(record);
+        let is_pending = is_placeholder(&record) || CallInfo::of(record.head.kind, &record.body).is_some();
+        return (record.head.kind.is_countable() && !is_pending).then_some(record);
     }
     let EditBody { seq, kind, content } = EditBody::decode(&record.body)?;
     let ends_stream = Extras::stream_of(kind, content) != 0 && extras::split(kind, content).1 != PLACEHOLDER.as_bytes();
-    ends_stream.then(|| Record { head: RecordHead { seq, kind, ..record.head }, body: record.body.slice_ref(content) })
+    let is_missed_call = CallInfo::of(kind, content).is_some_and(|call| call.state == CallInfo::MISSED);
+    (ends_stream || is_missed_call)
+        .then(|| Record { head: RecordHead { seq, kind, ..record.head }, body: record.body.slice_ref(content) })
 }
 
 /// Marks the text of an interrupted stream, for a copy that has no [`Extras::stream`].

@@ -32,6 +32,7 @@ mod account;
 mod audit;
 mod backend;
 mod bot;
+mod call;
 mod catch_up;
 mod confirm;
 mod contact;
@@ -72,6 +73,8 @@ pub use account::{account_deleted_error, is_account_deleted, refresh::RefreshTok
 pub use audit::{Audit, StoredAuditEntry};
 pub use backend::{Backend, BroadcastStatus, GroupSummary, UserPage, UserSummary, is_service_key};
 pub use bot::{BotView, Bots, KeyGrant, is_api_key};
+#[doc(hidden)]
+pub use call::{CallTimeouts, CallView, Calls, Endpoint};
 pub use contact::{Card, ContactPage, ContactView, Relations, WantedContacts};
 pub use conversation::erasure::{ErasureStatus, PendingErasure};
 pub use conversation::removal::{Removals, TrimDone};
@@ -112,7 +115,7 @@ pub use stream::Streams;
 pub use {group::BansPage, moderation::RemovedMessages};
 
 use conversation::direct::OpenDirectCache;
-use rate_limit::{RATE_RETRY_AFTER, Rate, RateLimiter};
+use rate_limit::{Rate, RateLimiter};
 
 /// The services that handle all requests of signed-in users and administrators.
 pub struct Services {
@@ -148,6 +151,9 @@ pub struct Services {
     /// Streamed messages.
     #[doc(hidden)]
     pub streams: Arc<Streams>,
+    /// Calls.
+    #[doc(hidden)]
+    pub calls: Arc<Calls>,
 }
 
 impl Services {
@@ -197,6 +203,7 @@ impl Services {
             audit: Audit::new(Arc::clone(&core)),
             backend: Backend::start(Arc::clone(&core)),
             bots: Bots::new(Arc::clone(&core)),
+            calls: Calls::new(Arc::clone(&core), Arc::clone(&messages.sender), Arc::clone(&opens)),
             conversations: Conversations::new(Arc::clone(&core), opens),
             devices: Devices::new(Arc::clone(&core)),
             groups: Groups::new(Arc::clone(&core)),
@@ -449,7 +456,7 @@ impl ServiceContext {
         if by == SYSTEM_USER || rates.allows(ConversationId::system(by)).await {
             return Ok(());
         }
-        Err(RequestError::later(Code::RateLimited, too_many, RATE_RETRY_AFTER))
+        Err(RequestError::later(Code::RateLimited, too_many, rates.retry_after()))
     }
 
     /// Proposes a change to a user's data on the shard that holds their account.

@@ -1,4 +1,4 @@
-//! Per-second rate limits, for messages per conversation and signals (system-log notifications) per sender. They keep a
+//! Rate limits, such as for messages per conversation and signals (system-log notifications) per sender. They keep a
 //! flooded conversation or a noisy sender from using up a shard's capacity.
 //!
 //! Each node counts the events that it receives. Where shards are placed on some of the nodes, the leader of a key's
@@ -16,6 +16,7 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, ShardId, TimeMs};
 use parking_lot::Mutex;
 use sequencer::{Clock, Freshness, Sequencer};
+use skein_model::FIXED_LIMITS;
 use smallvec::SmallVec;
 
 use crate::Limits;
@@ -41,6 +42,15 @@ pub(super) enum Rate {
     UserSignals = 161,
     UserGroupAdditions = 162,
     UserSearches = 164,
+    UserRings = 165,
+    UserCallSignals = 166,
+}
+
+impl Rate {
+    /// The period in which events are counted.
+    fn window_ms(self) -> u64 {
+        if matches!(self, Rate::UserRings) { 60_000 } else { 1000 }
+    }
 }
 
 /// The keys that are over their limit.
@@ -54,15 +64,15 @@ pub(super) struct RateLimiter {
     counts: Arc<Counts>,
 }
 
-/// Counts events per key in the current second. It holds at most one entry per event in that second.
+/// Counts events per key in the current window. It holds at most one entry per event in that window.
 struct Counts {
     rate: Rate,
     limits: Live<Limits>,
-    second: Mutex<OneSecondWindow>,
+    window: Mutex<Window>,
 }
 
 #[derive(Default)]
-struct OneSecondWindow {
+struct Window {
     number: u64,
     taken: HashMap<ConversationId, u64>,
 }
@@ -90,6 +100,12 @@ impl RateLimiter {
         if self.counts.has_limit() { self.counts.count(self.clock.now(), keys) } else { OverLimit::new() }
     }
 
+    /// How long a key that is over the limit must wait.
+    pub fn retry_after(&self) -> Duration {
+        let window_ms = self.counts.rate.window_ms();
+        Duration::from_millis(window_ms - self.clock.now().0 % window_ms).max(RATE_RETRY_AFTER)
+    }
+
     /// Whether another node counts the events of `key` too.
     pub fn is_counted_elsewhere(&self, key: ConversationId) -> bool {
         self.counts.has_limit() && self.sequencer.has_placement() && !self.sequencer.handle_of(key).leads()
@@ -113,16 +129,18 @@ impl RateLimiter {
 
 impl Counts {
     fn new(rate: Rate, limits: Live<Limits>) -> Counts {
-        Counts { rate, limits, second: Mutex::default() }
+        Counts { rate, limits, window: Mutex::default() }
     }
 
-    /// The number of events that each key may have in a second.
+    /// The number of events that each key may have in a window.
     fn most(&self) -> u64 {
         match self.rate {
             Rate::ConversationMessages => self.limits.conversation_messages,
             Rate::UserSignals => self.limits.user_signals,
             Rate::UserGroupAdditions => self.limits.user_group_adds,
             Rate::UserSearches => self.limits.user_searches,
+            Rate::UserRings => FIXED_LIMITS.user_rings as u64,
+            Rate::UserCallSignals => FIXED_LIMITS.user_call_signals as u64,
         }
     }
 
@@ -133,12 +151,12 @@ impl Counts {
     /// Counts one event for each of `keys`, and returns the keys that are now over the limit.
     fn count(&self, now: TimeMs, keys: impl Iterator<Item = ConversationId>) -> OverLimit {
         let mut over = OverLimit::new();
-        let mut second = self.second.lock();
-        if second.number != now.0 / 1000 {
-            *second = OneSecondWindow { number: now.0 / 1000, taken: HashMap::new() };
+        let (mut window, number) = (self.window.lock(), now.0 / self.rate.window_ms());
+        if window.number != number {
+            *window = Window { number, taken: HashMap::new() };
         }
         for key in keys {
-            let taken = second.taken.entry(key).or_default();
+            let taken = window.taken.entry(key).or_default();
             *taken += 1;
             if *taken > self.most() && !over.contains(&key) {
                 over.push(key);

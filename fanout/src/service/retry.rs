@@ -47,7 +47,7 @@ impl ServiceContext {
         let Some(record) = shard.history(conversation, first, first, 1, usize::MAX).await?.pop() else {
             return Err(Refusal::Expired.into());
         };
-        if record.head.kind.plain() != kind {
+        if record.head.kind.plain() != kind.plain() {
             return Err(fault);
         }
         match asked(first).await? {

@@ -21,6 +21,7 @@ mod attach;
 mod audience;
 mod blocked_mentions;
 mod by_gateway;
+mod calls;
 mod dispatcher;
 mod fast_path;
 mod filter_gaps;
@@ -48,6 +49,8 @@ mod watching_nodes;
 #[doc(hidden)]
 pub use self::Subscription as Announcement;
 pub use audience::Listener;
+#[doc(hidden)]
+pub use calls::{CallSignal, CallStatus};
 pub use hub::{Deliveries, Generation, Hub, ReceiptsOut};
 /// The former name of [`LargeGroupSubscribers`].
 #[doc(hidden)]
@@ -206,6 +209,12 @@ pub enum Hint {
     /// A piece of a streamed message.
     #[doc(hidden)]
     Piece(StreamPiece),
+    /// A call has changed, or is still ringing.
+    #[doc(hidden)]
+    Call(CallStatus),
+    /// A signal from the other device of a call.
+    #[doc(hidden)]
+    CallSignal(CallSignal),
 }
 
 /// Live delivery for the replicas on this node. Follows each replica's recently applied entries (its tail) and sends

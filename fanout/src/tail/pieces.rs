@@ -3,6 +3,7 @@
 //! Invariant: a piece goes to the connections that would get the content of an edit of its message. It is dropped unless
 //! every entry that was applied before it has been dispatched, so a member who was removed earlier never gets it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{ConversationId, SeqId, ShardId};
@@ -38,10 +39,7 @@ impl StreamPiece {
 impl Tails {
     /// Pushes a piece to the members who can see its message.
     pub(crate) async fn push_piece(&self, shard: ShardId, piece: StreamPiece) {
-        let Some(tail) = self.shard_tail(shard) else { return };
-        if tokio::time::timeout(CATCH_UP_WAIT, until_dispatched(&tail)).await.is_err() {
-            return;
-        }
+        let Some(tail) = self.dispatched_tail(shard).await else { return };
         let readers = tail.hub.lock().readers_of(piece.conversation, piece.seq);
         let hint = Hint::Piece(piece);
         for (gateway, connections) in readers {
@@ -50,6 +48,18 @@ impl Tails {
                 yield_now().await;
             }
         }
+    }
+
+    /// Gives the dispatcher a moment to catch up, so that a conversation that has just been opened has its subscribers.
+    pub(crate) async fn wait_for_dispatch(&self, shard: ShardId) {
+        self.dispatched_tail(shard).await;
+    }
+
+    /// Returns a shard's tail once the entries applied so far are dispatched, unless that takes too long.
+    async fn dispatched_tail(&self, shard: ShardId) -> Option<Arc<ShardTail>> {
+        let tail = self.shard_tail(shard)?;
+        tokio::time::timeout(CATCH_UP_WAIT, until_dispatched(&tail)).await.ok()?;
+        Some(tail)
     }
 }
 

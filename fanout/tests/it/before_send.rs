@@ -136,3 +136,15 @@ async fn a_retry_of_a_stored_message_is_acknowledged_whatever_the_hook_decides_n
     let new = Outgoing { client_msg_id: id_now(), ..message };
     assert_eq!(send(&new).await.unwrap_err().code, Code::Declined);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_rings_only_if_the_hook_allows_it() {
+    let (world, judge) = world_with_hook().await;
+    let line = crate::calls::Line::on(world, Default::default()).await;
+    for (mood, expected) in [(&judge.is_cross, Code::Declined), (&judge.is_away, Code::Unchecked)] {
+        mood.store(true, Ordering::SeqCst);
+        assert_eq!(line.try_ring().await.unwrap_err().code, expected);
+        mood.store(false, Ordering::SeqCst);
+    }
+    assert_eq!(line.try_ring().await.unwrap().status.seq, SeqId(1));
+}

@@ -7,6 +7,7 @@ mod attach;
 mod bans;
 mod before_send;
 mod bots;
+mod calls;
 mod changes;
 mod conversations;
 mod edits;

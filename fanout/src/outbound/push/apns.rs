@@ -7,6 +7,7 @@
 //!   than every 20 minutes.
 //! - A configuration mistake never causes a device to be unregistered. A device is unregistered only on status 410, or
 //!   if its token is not hexadecimal.
+//! - No push ends a ring, because iOS terminates an app that gets a VoIP push and reports no call.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,15 +18,15 @@ use logstore::id::TimeMs;
 use parking_lot::Mutex;
 use reqwest::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use reqwest::{Method, Request, Url};
-use sequencer::Clock;
+use sequencer::{Clock, Token};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::apple_headers::apple_headers;
 use super::options::ApnsOptions;
-use super::payload::{app_data, has_visible_text, truncate_to_fit};
+use super::payload::{app_data, has_visible_text, ring_data, truncate_to_fit};
 use super::provider::redact_notification;
-use super::{Notification, Provider, Pushed};
+use super::{Notification, Provider, Pushed, Ring};
 use crate::outbound::http::client::{Bounds, Caller, Http};
 use crate::outbound::http::outcome::AttemptResult;
 use crate::outbound::http::response::HttpResponse;
@@ -41,6 +42,7 @@ const RETRY_DELAY_AFTER_IDLE_CLOSE: Duration = Duration::from_secs(1);
 pub(super) struct Apns {
     endpoint: Url,
     topic: HeaderValue,
+    voip_topic: HeaderValue,
     sound: String,
     signer: ProviderTokenSigner,
     caller: Caller,
@@ -49,20 +51,22 @@ pub(super) struct Apns {
 impl Apns {
     pub fn open(name: &str, options: &ApnsOptions, bounds: Bounds, clock: Arc<dyn Clock>) -> Result<Apns, SetupError> {
         let at = SettingsReader::of(name);
-        let topic = HeaderValue::from_str(at.text("topic", &options.topic)?)
-            .map_err(|error| at.invalid_key_error("topic", error))?;
+        let bundle = at.text("topic", &options.topic)?;
+        let header = |topic: &str| HeaderValue::from_str(topic).map_err(|error| at.invalid_key_error("topic", error));
+        let (topic, voip_topic) = (header(bundle)?, header(&format!("{bundle}.voip"))?);
         let caller = Caller::open(name, &options.ca_file, Http::Two, bounds, clock);
         let caller = caller.map_err(|why| at.invalid_key_error("ca_file", why))?;
         Ok(Apns {
             endpoint: at.url("endpoint", &options.endpoint)?,
             topic,
+            voip_topic,
             sound: options.sound.clone(),
             signer: ProviderTokenSigner::open(&at, options, caller.now())?,
             caller,
         })
     }
 
-    async fn send(&self, notice: &Notification) -> AttemptResult {
+    async fn send(&self, notice: &Notification, ring: Option<Ring>) -> AttemptResult {
         // The device token becomes part of the URL, so reject it unless it is hexadecimal, as all of Apple's tokens
         // are.
         let token = &notice.target.token;
@@ -71,7 +75,7 @@ impl Apns {
         }
         let mut bearer = self.signer.token(self.caller.now());
         loop {
-            let answer = match self.caller.ask(self.build_request(notice, &bearer)).await {
+            let answer = match self.caller.ask(self.build_request(notice, ring, &bearer)).await {
                 Ok(answer) => answer,
                 Err(pushed) => return pushed.into(),
             };
@@ -82,7 +86,7 @@ impl Apns {
         }
     }
 
-    fn build_request(&self, notice: &Notification, bearer: &HeaderValue) -> Request {
+    fn build_request(&self, notice: &Notification, ring: Option<Ring>, bearer: &HeaderValue) -> Request {
         let mut url = self.endpoint.clone();
         url.set_path(&format!("/3/device/{}", notice.target.token));
         let mut request = Request::new(Method::POST, url);
@@ -92,11 +96,20 @@ impl Apns {
         for (name, value) in apple_headers(notice, self.caller.now()) {
             headers.insert(name, HeaderValue::from_str(&value).expect("printable ASCII is a valid header value"));
         }
-        *request.body_mut() = Some(truncate_to_fit(notice, |title, body| self.payload(notice, title, body)).into());
+        let is_voip = notice.target.provider.ends_with(Token::VOIP_SUFFIX);
+        if is_voip {
+            headers.insert(HeaderName::from_static("apns-topic"), self.voip_topic.clone());
+            headers.insert(HeaderName::from_static("apns-push-type"), HeaderValue::from_static("voip"));
+        }
+        let payload = truncate_to_fit(notice, |title, body| {
+            let data = ring.map_or_else(|| app_data(notice), |ring| ring_data(notice, ring, title, body));
+            json!({ "aps": if is_voip { json!({}) } else { self.aps(notice, title, body) }, "skein": data })
+        });
+        *request.body_mut() = Some(payload.into());
         request
     }
 
-    fn payload(&self, notice: &Notification, title: &str, body: &str) -> Value {
+    fn aps(&self, notice: &Notification, title: &str, body: &str) -> Value {
         let mut aps = json!({ "badge": notice.badge });
         if has_visible_text(notice) {
             aps["alert"] = json!({ "title": title, "body": body });
@@ -107,21 +120,29 @@ impl Apns {
                 aps["sound"] = self.sound.as_str().into();
             }
         }
-        json!({ "aps": aps, "skein": app_data(notice) })
+        aps
     }
 }
 
 impl Provider for Apns {
     fn push<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Pushed> {
-        Box::pin(async { self.send(notice).await.outcome })
+        Box::pin(async { self.send(notice, None).await.outcome })
     }
 
     fn attempt<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
-        Box::pin(self.send(notice))
+        Box::pin(self.send(notice, None))
     }
 
     fn changes_badge(&self) -> bool {
         true
+    }
+
+    fn has_voip(&self) -> bool {
+        true
+    }
+
+    fn ring<'a>(&'a self, notice: &'a Notification, ring: Ring) -> BoxFuture<'a, AttemptResult> {
+        Box::pin(self.send(notice, Some(ring)))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue};
@@ -14,11 +15,12 @@ use serde_json::{Map, Value, json};
 
 use super::apple_headers::apple_headers;
 use super::options::FcmOptions;
-use super::payload::{app_data, has_visible_text, truncate_to_fit};
+use super::payload::{app_data, has_visible_text, ring_data, ring_end_data, truncate_to_fit};
 use super::provider::redact_notification;
 use super::token_cache::{GrantedToken, TokenCache};
-use super::{Notification, Provider, Pushed};
+use super::{Notification, Provider, Pushed, Ring};
 use crate::outbound::http::client::{Bounds, Caller, Http};
+use crate::outbound::http::outcome::AttemptResult;
 use crate::outbound::http::response::HttpResponse;
 use crate::outbound::settings::{Secret, SettingsReader, SetupError, parse_secure_url};
 
@@ -49,13 +51,18 @@ impl Fcm {
         Ok(Fcm { url, channel: options.channel.clone(), account, pass: TokenCache::default(), caller })
     }
 
-    async fn send(&self, notice: &Notification) -> Pushed {
+    async fn send(&self, notice: &Notification, payload: impl Fn(&str, &str) -> Value) -> Pushed {
+        let body = truncate_to_fit(notice, payload);
+        redact_notification(notice, self.post(body.into()).await)
+    }
+
+    async fn post(&self, body: Bytes) -> Pushed {
         loop {
             let token = match self.pass.token(self.caller.now(), self.account.login(&self.caller)).await {
                 Ok(token) => token,
                 Err(pushed) => return pushed,
             };
-            let answer = match self.caller.ask(self.build_request(notice, &token)).await {
+            let answer = match self.caller.ask(self.build_request(body.clone(), &token)).await {
                 Ok(answer) => answer,
                 Err(pushed) => return pushed,
             };
@@ -65,14 +72,14 @@ impl Fcm {
         }
     }
 
-    fn build_request(&self, notice: &Notification, token: &Secret) -> Request {
+    fn build_request(&self, body: Bytes, token: &Secret) -> Request {
         let mut request = Request::new(Method::POST, self.url.clone());
         if let Ok(mut bearer) = HeaderValue::from_str(&format!("Bearer {}", token.reveal())) {
             bearer.set_sensitive(true);
             request.headers_mut().insert(AUTHORIZATION, bearer);
         }
         request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        *request.body_mut() = Some(truncate_to_fit(notice, |title, body| self.payload(notice, title, body)).into());
+        *request.body_mut() = Some(body.into());
         request
     }
 
@@ -93,18 +100,52 @@ impl Fcm {
             }
         }
         message["android"] = android;
+        message["apns"] = self.apns_options(notice);
+        json!({ "message": message })
+    }
+
+    /// A ring is a data message, because Android wakes an app in the background only for those. An iPhone shows an alert.
+    fn ring_payload(&self, notice: &Notification, ring: Ring, title: &str, body: &str) -> Value {
+        let mut payload = data_message(notice, ring_data(notice, ring, title, body), "HIGH");
+        let mut apns = self.apns_options(notice);
+        apns["payload"]["aps"]["alert"] = json!({ "title": title, "body": body });
+        payload["message"]["apns"] = apns;
+        payload
+    }
+
+    fn apns_options(&self, notice: &Notification) -> Value {
         let headers =
             apple_headers(notice, self.caller.now()).map(|(name, value)| (name.to_owned(), Value::from(value)));
         let headers: Map<String, Value> = headers.into_iter().collect();
-        message["apns"] = json!({ "headers": headers, "payload": { "aps": apns_payload_fields(notice) } });
-        json!({ "message": message })
+        json!({ "headers": headers, "payload": { "aps": apns_payload_fields(notice) } })
     }
 }
 
 impl Provider for Fcm {
     fn push<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Pushed> {
-        Box::pin(async { redact_notification(notice, self.send(notice).await) })
+        Box::pin(self.send(notice, |title, body| self.payload(notice, title, body)))
     }
+
+    fn ring<'a>(&'a self, notice: &'a Notification, ring: Ring) -> BoxFuture<'a, AttemptResult> {
+        Box::pin(
+            async move { self.send(notice, |title, body| self.ring_payload(notice, ring, title, body)).await.into() },
+        )
+    }
+
+    fn can_end_ring(&self) -> bool {
+        true
+    }
+
+    /// It has normal priority, because FCM lowers that of an app whose urgent messages show nothing.
+    fn end_ring<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
+        Box::pin(async { self.send(notice, |_, _| data_message(notice, ring_end_data(notice), "NORMAL")).await.into() })
+    }
+}
+
+/// A message that FCM hands to the app. It has no collapse key, because FCM throttles collapsible messages.
+fn data_message(notice: &Notification, data: Value, priority: &str) -> Value {
+    let android = json!({ "priority": priority, "ttl": format!("{}s", notice.keep_secs) });
+    json!({ "message": { "token": notice.target.token, "data": data, "android": android } })
 }
 
 /// The APNs fields, other than title and body, for iOS apps that are reached through FCM.

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use sequencer::Clock;
+use sequencer::{Clock, Token};
 
 use crate::Limits;
 
@@ -32,7 +32,7 @@ mod webhook;
 
 pub use log::InLog;
 pub use options::ProviderOptions;
-pub use provider::{Notification, Provider, PushTarget, Retraction, RetractionCause};
+pub use provider::{Notification, Provider, PushTarget, Retraction, RetractionCause, Ring};
 pub use web_push::generate_web_push_key;
 
 use super::http::client::Bounds;
@@ -65,14 +65,17 @@ impl Providers {
         self
     }
 
-    /// The provider of that name, if one is configured.
+    /// The provider of that name, if one is configured. One that has VoIP tokens is also found under their name.
     pub fn get(&self, name: &str) -> Option<&Arc<dyn Provider>> {
-        self.by_name.get(name)
+        match name.strip_suffix(Token::VOIP_SUFFIX) {
+            Some(name) => self.by_name.get(name).filter(|provider| provider.has_voip()),
+            None => self.by_name.get(name),
+        }
     }
 
     /// Whether the named provider supports silent badge updates.
     pub(crate) fn supports_badge(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|provider| provider.changes_badge())
+        self.by_name.get(name).is_some_and(|provider| provider.changes_badge())
     }
 
     /// Whether the named provider can close notifications.

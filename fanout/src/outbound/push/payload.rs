@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use super::Notification;
+use super::{Notification, Ring};
 
 /// The maximum size of a push notification's whole payload, as set by Apple and Google.
 const PAYLOAD_BYTES_MAX: usize = 4096;
@@ -25,6 +25,23 @@ pub(in crate::outbound) fn app_data(notice: &Notification) -> Value {
         data["extra"] = extra;
     }
     data
+}
+
+/// The data of a ring. It includes the texts, because the app shows the call itself.
+pub(super) fn ring_data(notice: &Notification, ring: Ring, title: &str, body: &str) -> Value {
+    let mut data = call_data("ring", notice);
+    (data["caller"], data["video"]) = (ring.caller.to_string().into(), ring.is_video.to_string().into());
+    (data["expires"], data["title"], data["body"]) = (ring.expires.0.to_string().into(), title.into(), body.into());
+    data
+}
+
+/// The data that ends a ring.
+pub(super) fn ring_end_data(notice: &Notification) -> Value {
+    call_data("ring_end", notice)
+}
+
+fn call_data(kind: &str, Notification { conversation, seq, user, .. }: &Notification) -> Value {
+    json!({ "type": kind, "conversation": conversation.to_string(), "seq": seq.to_string(), "user": user.to_string() })
 }
 
 /// Whether the notification has visible text, as opposed to only updating the badge.

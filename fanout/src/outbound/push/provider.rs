@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use logstore::id::{ConversationId, SeqId, UserId};
+use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
 
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::redaction::redact;
@@ -43,6 +43,19 @@ pub struct Notification {
     pub keep_secs: u32,
     /// The message's application-defined data. Empty if there is none, or if notifications show no content.
     pub extra: String,
+}
+
+/// A call that is ringing. It goes with a [`Notification`] whose time to live ends with the ring.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Ring {
+    /// The user who calls.
+    pub caller: UserId,
+    /// Whether they asked for video.
+    pub is_video: bool,
+    /// When the call stops ringing, at the latest.
+    pub expires: TimeMs,
 }
 
 /// An instruction to close a notification that a user's device may still show.
@@ -121,6 +134,30 @@ pub trait Provider: Send + Sync {
     #[doc(hidden)]
     fn retract<'a>(&'a self, _token: &'a str, _retraction: &'a Retraction) -> BoxFuture<'a, AttemptResult> {
         Box::pin(async { Pushed::Refused { reason: "the provider cannot close notifications".into() }.into() })
+    }
+
+    /// Whether devices can register a second token, under the provider's name and `.voip`, which only rings.
+    #[doc(hidden)]
+    fn has_voip(&self) -> bool {
+        false
+    }
+
+    /// Rings a device. Must finish in bounded time. By default, the ring is an ordinary notification.
+    #[doc(hidden)]
+    fn ring<'a>(&'a self, notice: &'a Notification, _ring: Ring) -> BoxFuture<'a, AttemptResult> {
+        self.attempt(notice)
+    }
+
+    /// Whether the provider implements [`Provider::end_ring`].
+    #[doc(hidden)]
+    fn can_end_ring(&self) -> bool {
+        false
+    }
+
+    /// Tells a device that the call of `notice` no longer rings. Must finish in bounded time.
+    #[doc(hidden)]
+    fn end_ring<'a>(&'a self, _notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
+        Box::pin(async { Pushed::Refused { reason: "the provider cannot end a ring".into() }.into() })
     }
 }
 

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use sequencer::Clock;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::options::WebhookOptions;
-use super::{Notification, Provider, Pushed};
+use super::{Notification, Provider, Pushed, Ring};
 use crate::outbound::http::client::{Bounds, Caller, Http};
+use crate::outbound::http::outcome::AttemptResult;
 use crate::outbound::http::signed::{Secrets, Webhook};
 use crate::outbound::settings::{SettingsReader, SetupError};
 
@@ -28,22 +29,33 @@ pub(crate) fn open(
 
 impl Provider for Webhook {
     fn push<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Pushed> {
-        let mut body = json!({
-            "type": "push",
-            "token": notice.target.token,
-            "user": notice.user.to_string(),
-            "conversation": notice.conversation.to_string(),
-            "seq": notice.seq.0,
-            "title": notice.title,
-            "body": notice.body,
-            "badge": notice.badge,
-            "mention": notice.is_mention,
-            "collapse_id": notice.collapse_id,
-            "keep_seconds": notice.keep_secs,
-        });
-        if !notice.extra.is_empty() {
-            body["extra"] = notice.extra.as_str().into();
-        }
-        Box::pin(self.post(body.to_string().into()))
+        Box::pin(self.post(to_json(notice).to_string().into()))
     }
+
+    fn ring<'a>(&'a self, notice: &'a Notification, ring: Ring) -> BoxFuture<'a, AttemptResult> {
+        let mut body = to_json(notice);
+        body["ring"] =
+            json!({ "caller": ring.caller.to_string(), "video": ring.is_video, "expires_ms": ring.expires.0 });
+        Box::pin(async move { self.post(body.to_string().into()).await.into() })
+    }
+}
+
+fn to_json(notice: &Notification) -> Value {
+    let mut body = json!({
+        "type": "push",
+        "token": notice.target.token,
+        "user": notice.user.to_string(),
+        "conversation": notice.conversation.to_string(),
+        "seq": notice.seq.0,
+        "title": notice.title,
+        "body": notice.body,
+        "badge": notice.badge,
+        "mention": notice.is_mention,
+        "collapse_id": notice.collapse_id,
+        "keep_seconds": notice.keep_secs,
+    });
+    if !notice.extra.is_empty() {
+        body["extra"] = notice.extra.as_str().into();
+    }
+    body
 }

@@ -34,6 +34,7 @@ use super::push::{Notification, PushTarget};
 
 /// The initial time of a test's clock.
 pub(super) const START_TIME: TimeMs = TimeMs(1_765_432_100_000);
+pub(super) const RING: super::push::Ring = super::push::Ring { caller: UserId(7), is_video: true, expires: START_TIME };
 
 /// A recorded request.
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use logstore::{BodyPlace, RecordKind};
 use prost::Message;
 use sequencer::state::{Changed, ChangesRow, EditBody, Reactor, ReactorsRow, SYSTEM_USER, StateView};
 use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Refusal, Send};
-use skein_model::FIXED_LIMITS;
+use skein_model::{CallInfo, FIXED_LIMITS};
 use unicode_normalization::UnicodeNormalization;
 
 use crate::extras::{media_of, quote_of_root};
@@ -305,6 +305,9 @@ impl Messages {
         }
         if message.head.kind.plain() == RecordKind::MERGED {
             return Err(RequestError::new(Code::NotAllowed, "a merged forward cannot be edited"));
+        }
+        if CallInfo::of(message.head.kind, &message.body).is_some() {
+            return Err(RequestError::new(Code::NotAllowed, "a call cannot be edited"));
         }
         let within = self.core.limits.edit_seconds;
         // An edit expires at the same time as the message that it changes.

@@ -150,7 +150,7 @@ pub(super) async fn unedited_history(
     Ok(read_unedited(core, reader, query).await?.0)
 }
 
-/// What one reader can see of a conversation.
+/// The records of a conversation that are visible to one reader.
 struct View {
     head: SeqId,
     visible: VisibleRecords,

@@ -195,7 +195,7 @@ impl PushDecider {
     }
 
     /// The sender's display name in the message's conversation.
-    async fn sender_display_name(&self, record: &Record) -> Result<String, RequestError> {
+    pub async fn sender_display_name(&self, record: &Record) -> Result<String, RequestError> {
         let (conversation, sender) = (record.head.conversation, record.head.sender);
         let here = |state: &StateView<'_>| Some(state.member(conversation, sender)?.nickname().to_owned());
         let nickname = self.sequencer.owner_of(conversation).look(here).await?;

@@ -10,7 +10,7 @@
 //! (`backoff`). `registration` stores the devices' tokens. `badge` and `badge_update` correct the app's badge after the
 //! user reads messages on another device, and `retraction` closes a notification then, or after one of the `recalls`. The
 //! providers are in `outbound/push/`. A mention of everyone in a large group (`mention_all`) is sent through a `lane` of
-//! its own, so that it delays no other notification.
+//! its own, so that it delays no other notification. Calls skip the queue and its waits (`rings`).
 //!
 //! Invariants:
 //!
@@ -32,4 +32,5 @@ mod queue;
 mod recalls;
 pub(super) mod registration;
 pub(super) mod retraction;
+mod rings;
 pub(crate) mod worker;

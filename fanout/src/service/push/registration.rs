@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use logstore::id::UserId;
 use sequencer::state::{PushToken, StateView};
-use sequencer::{Command, Token, TokenChange, TokenOf};
+use sequencer::{Command, Level, Refusal, Token, TokenChange, TokenOf};
 
 use crate::outbound::push::Providers;
 use crate::service::push::worker;
@@ -89,9 +89,14 @@ impl Devices {
 
     /// Whether one of the devices in `listed` has been signed out since, or on a node that the list lagged behind.
     pub(super) async fn has_lost_any(&self, user: UserId, listed: &[PushToken]) -> Result<bool, RequestError> {
-        self.core.has_caught_up(self.core.home_shard_of(user).id()).await;
-        let current = self.list(user).await?;
+        let current = self.list_current(user).await?;
         Ok(listed.iter().any(|token| !current.contains(token)))
+    }
+
+    /// Like `list`, after this node has caught up with the leader if it can.
+    pub(super) async fn list_current(&self, user: UserId) -> Result<Vec<PushToken>, RequestError> {
+        self.core.has_caught_up(self.core.home_shard_of(user).id()).await;
+        self.list(user).await
     }
 
     async fn propose_token_change(&self, change: TokenChange) -> Result<(), RequestError> {
@@ -109,7 +114,8 @@ impl Devices {
             () if device.is_empty() || token.token.is_empty() => {
                 Err(RequestError::new(Code::BadField, "a device name and a token are required"))
             }
-            () if names.contains(&token.provider.as_str()) => Ok(()),
+            () if token.is_voip() && self.core.sequencer.level() < Level::ELEVENTH => Err(Refusal::NeedsUpgrade.into()),
+            () if self.providers.get().is_some_and(|providers| providers.get(&token.provider).is_some()) => Ok(()),
             () if names.is_empty() => {
                 Err(RequestError::new(Code::BadField, "this server has no push notification provider configured"))
             }

@@ -35,6 +35,7 @@ use super::policy::SkipReason;
 use super::queue::PendingPush;
 use super::recalls::Recalls;
 use super::retraction::{Retractions, run_retractions};
+use super::rings::Rings;
 use super::{audience, badge_update};
 use crate::all_shards::on_all_shards;
 use crate::outbound::follower;
@@ -222,6 +223,7 @@ struct LeaderPushWorker<'a> {
     /// The members who were sent a push notification that has not been recorded in the shard's log yet.
     woken: Vec<Woken>,
     recalls: Recalls,
+    rings: Rings<'a>,
 }
 
 impl<'a> LeaderPushWorker<'a> {
@@ -241,6 +243,7 @@ impl<'a> LeaderPushWorker<'a> {
             page,
             woken,
             recalls: Recalls::default(),
+            rings: Rings::default(),
         }
     }
 
@@ -269,6 +272,7 @@ impl<'a> LeaderPushWorker<'a> {
                     self.woken.extend(self.bulk.handle_result(place, result, self.pushes.now()));
                 }
                 Some(page) = self.page.next() => self.enqueue_page(page?),
+                Some(()) = self.rings.run_until_one_is_over() => {}
                 () = tokio::time::sleep(due) => {}
                 _ = look.tick() => self.save_progress().await?,
             }
@@ -283,7 +287,7 @@ impl<'a> LeaderPushWorker<'a> {
     }
 
     fn waiting(&self) -> usize {
-        self.ordinary.queue.len() + self.scans.len() + self.recalls.len()
+        self.ordinary.queue.len() + self.scans.len() + self.recalls.len() + self.rings.len()
     }
 
     /// Ends all waits after the clock was set back, because they would otherwise last until it has caught up.
@@ -306,6 +310,7 @@ impl<'a> LeaderPushWorker<'a> {
         if self.pushes.retractions.is_some() {
             self.recalls.add_from(&stretch.records);
         }
+        self.rings.add_from(self.pushes, self.shard, &stretch.records);
         let found = audience::pending_pushes(self.shard, stretch.records, since, limits.push_group_members).await?;
         let now = self.now();
         found.calls.into_iter().for_each(|call| self.ordinary.queue.add(call, now));
@@ -352,7 +357,8 @@ impl<'a> LeaderPushWorker<'a> {
         if let Some(retractions) = &self.pushes.retractions {
             self.recalls.retract_due(self.shard, retractions).await?;
         }
-        let scanned = self.scans.finished_log_index(self.recalls.finished_log_index(self.read));
+        let scanned =
+            self.scans.finished_log_index(self.recalls.finished_log_index(self.rings.finished_log_index(self.read)));
         let finished = self.ordinary.queue.finished_log_index(scanned).min(self.bulk.queue.finished_log_index(scanned));
         self.reader.reached(finished).await
     }
@@ -430,7 +436,8 @@ impl PushContext {
         if is_home_remote && has_reached_recipient(shard, call).await? {
             return Ok(PushResult::Left(SkipReason::Reached.name()));
         }
-        let tokens = self.decider.services.devices.list(user).await?;
+        let mut tokens = self.decider.services.devices.list(user).await?;
+        tokens.retain(|one| !one.token.is_voip());
         let routes = Routes::of(&self.providers, &tokens);
         // If delivery to all of the user's devices is paused after failures, skip the other checks, since thousands of
         // pushes may be waiting.
@@ -501,23 +508,34 @@ impl PushContext {
         let (mut notified, mut wait) = (Vec::new(), None);
         for (notice, since) in notices {
             let attempt = self.attempt(service, &notice.target, |provider| provider.attempt(&notice)).await;
-            match attempt.outcome {
-                Pushed::Later { after } => {
-                    wait = wait.max(Some(after));
-                    continue;
-                }
-                // Keep the push token, because the app registered it again after the provider found it invalid.
-                Pushed::Unregistered if attempt.unregistered_at.is_some_and(|at| at < since) => {}
-                Pushed::Unregistered => self.drop_token(&notice, since).await,
-                Pushed::Accepted => {}
-                Pushed::Refused { reason } => {
-                    let (provider, user) = (&notice.target.provider, notice.user.0);
-                    tracing::warn!(provider, user, reason, "a push notification was rejected");
-                }
+            match self.retry_delay_after(attempt, &notice, since).await {
+                Some(after) => wait = wait.max(Some(after)),
+                None => notified.push(notice.target),
             }
-            notified.push(notice.target);
         }
         (notified, wait)
+    }
+
+    /// Acts on the outcome of an attempt, and returns the retry delay if the device needs a retry. Its token was
+    /// registered at `since`.
+    pub(super) async fn retry_delay_after(
+        &self,
+        attempt: AttemptResult,
+        notice: &Notification,
+        since: TimeMs,
+    ) -> Option<Duration> {
+        match attempt.outcome {
+            Pushed::Later { after } => return Some(after),
+            // Keep the push token, because the app registered it again after the provider found it invalid.
+            Pushed::Unregistered if attempt.unregistered_at.is_some_and(|at| at < since) => {}
+            Pushed::Unregistered => self.drop_token(notice, since).await,
+            Pushed::Accepted => {}
+            Pushed::Refused { reason } => {
+                let (provider, user) = (&notice.target.provider, notice.user.0);
+                tracing::warn!(provider, user, reason, "a push notification was rejected");
+            }
+        }
+        None
     }
 
     fn retry_later(&self, call: PendingPush, after: Duration) -> PushResult {

@@ -102,9 +102,9 @@ impl Streams {
         }
         let name = stream.name();
         let new = self.keep(name, &append)?;
-        let relays: Vec<_> = self
-            .followers(shard, name)
+        let relays: Vec<_> = query::other_replica_nodes(&self.core.sequencer, conversation)
             .into_iter()
+            .filter(|node| Some(*node) != shard.leader())
             .map(|node| tokio::time::timeout(FOLLOWER_TIMEOUT, self.relay(node, name, append.clone())))
             .collect();
         join(self.push(shard, new), join_all(relays)).await;
@@ -160,17 +160,6 @@ impl Streams {
         if let Some(tails) = self.tails.get().and_then(Weak::upgrade).filter(|_| !piece.text.is_empty()) {
             tails.push_piece(shard.id(), piece).await;
         }
-    }
-
-    /// The other nodes that are up and have a replica of the stream's shard.
-    fn followers(&self, leader: &Shard, name: MessageName) -> Vec<NodeId> {
-        let sequencer = &self.core.sequencer;
-        let mut nodes = match sequencer.has_placement() {
-            true => sequencer.handle_of(name.conversation).nodes().to_vec(),
-            false => sequencer.nodes().into_iter().map(|other| other.node).collect(),
-        };
-        nodes.retain(|node| Some(*node) != leader.leader() && sequencer.hears(*node));
-        nodes
     }
 
     /// Sends a follower a piece, and the whole text if it has missed an earlier one.

@@ -5,8 +5,8 @@ use serde::Deserialize;
 
 use super::*;
 use crate::outbound::testing::{
-    ManualClock, MockReply, MockServer, RecordedRequest, START_TIME, TEST_CLIENT_LIMITS, mock_reply, notice, path,
-    secret_file, temporary_ca_file,
+    ManualClock, MockReply, MockServer, RING, RecordedRequest, START_TIME, TEST_CLIENT_LIMITS, mock_reply, notice,
+    path, secret_file, temporary_ca_file,
 };
 
 const TOKEN: &str = "00fc13adff785122b4ad28809a3420982341241421348097878e577c991de8f0";
@@ -228,4 +228,23 @@ fn errors_name_a_missing_setting_or_a_wrong_key_type() {
     ] {
         assert_eq!(open(options).unwrap_err().key, format!("push.providers.phone.{key}"));
     }
+}
+
+#[tokio::test]
+async fn a_ring_is_a_voip_push_to_a_voip_token_and_an_alert_to_any_other() {
+    let world = start_mock_apns(|_, _| mock_reply(200, "")).await;
+    for provider in ["phone.voip", "phone"] {
+        let mut notice = Notification { keep_secs: 60, ..notice(TOKEN) };
+        notice.target.provider = provider.into();
+        assert_eq!(world.apns.ring(&notice, RING).await.outcome, Pushed::Accepted);
+    }
+    let (asked, ends_at) = (world.fake.asked(), (START_TIME.0 / 1000 + 60).to_string());
+    let headers = |at: usize| {
+        ["apns-topic", "apns-push-type", "apns-priority", "apns-expiration"].map(|name| asked[at].header(name))
+    };
+    assert_eq!(headers(0), ["com.example.chat.voip", "voip", "10", &ends_at]);
+    assert_eq!(headers(1), ["com.example.chat", "alert", "10", &ends_at]);
+    let [voip, alert] = [0, 1].map(|at| asked[at].json());
+    assert_eq!(["type", "caller", "video"].map(|name| &voip["skein"][name]), ["ring", "7", "true"]);
+    assert!(voip["aps"] == json!({}) && alert["aps"]["alert"].is_object() && alert["skein"] == voip["skein"]);
 }

@@ -3,8 +3,8 @@ use jsonwebtoken::{DecodingKey, Validation};
 
 use super::*;
 use crate::outbound::testing::{
-    ManualClock, MockReply, MockServer, RecordedRequest, START_TIME, TEST_CLIENT_LIMITS, mock_reply, notice, path,
-    secret_file, temporary_ca_file,
+    ManualClock, MockReply, MockServer, RING, RecordedRequest, START_TIME, TEST_CLIENT_LIMITS, mock_reply, notice,
+    path, secret_file, temporary_ca_file,
 };
 
 const GOOGLE_TOKEN_URL: &str = "https://oauth2.googleapis.com/token";
@@ -219,5 +219,19 @@ fn an_invalid_account_file_is_refused_without_being_shown() {
                 assert!(!why.is_empty() && error.why.contains(why) && !error.why.contains("hush"), "{error}");
             }
         }
+    }
+}
+
+#[tokio::test]
+async fn a_ring_is_an_urgent_data_message_that_does_not_collapse() {
+    let world = start_mock_fcm(grant_access_token, |_| mock_reply(200, json!({}))).await;
+    let notice = Notification { keep_secs: 60, ..notice("device:1") };
+    assert_eq!(world.fcm.ring(&notice, RING).await.outcome, Pushed::Accepted);
+    assert_eq!(world.fcm.end_ring(&notice).await.outcome, Pushed::Accepted);
+    for (at, kind, priority) in [(1, "ring", "HIGH"), (2, "ring_end", "NORMAL")] {
+        let message = world.fake.asked()[at].json()["message"].take();
+        assert_eq!(message["android"], json!({ "priority": priority, "ttl": "60s" }));
+        assert!(message["data"]["type"] == kind && message["notification"].is_null(), "{message}");
+        assert!(message["data"].as_object().unwrap().values().all(Value::is_string), "{message}");
     }
 }

@@ -20,7 +20,6 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use logstore::id::ConversationId;
 use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
 use reqwest::{Method, Request, Url};
 use sequencer::Clock;
@@ -30,8 +29,8 @@ use self::host::{Host, Hosts};
 use self::subscription::Subscription;
 use self::vapid::Signer;
 use super::options::WebPushOptions;
-use super::payload::{app_data, truncate_to};
-use super::provider::{Retraction, RetractionCause};
+use super::payload::{app_data, ring_data, ring_end_data, truncate_to};
+use super::provider::{Retraction, RetractionCause, Ring};
 use super::{Notification, Provider, Pushed};
 use crate::outbound::http::client::{Bounds, Caller, Http};
 use crate::outbound::http::outcome::AttemptResult;
@@ -62,7 +61,8 @@ pub(super) struct WebPush {
 
 /// A push message, before encryption.
 struct Message {
-    conversation: ConversationId,
+    /// Identifies what a later message replaces: a conversation's notification, or its ring.
+    subject: u128,
     payload: Vec<u8>,
     keep_secs: u32,
     urgency: &'static str,
@@ -135,7 +135,7 @@ impl WebPush {
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         headers.insert("ttl", message.keep_secs.into());
         headers.insert("urgency", HeaderValue::from_static(message.urgency));
-        headers.insert("topic", topic(subscription, message.conversation));
+        headers.insert("topic", topic(subscription, message.subject));
         *request.body_mut() = Some(encryption::encrypt(subscription, &message.payload)?.into());
         Some(request)
     }
@@ -153,8 +153,7 @@ impl Provider for WebPush {
             (payload["title"], payload["body"]) = (title.into(), body.into());
             payload
         });
-        let message =
-            Message { conversation: notice.conversation, payload, keep_secs: notice.keep_secs, urgency: "high" };
+        let message = Message { subject: notice.conversation.0, payload, keep_secs: notice.keep_secs, urgency: "high" };
         Box::pin(self.send(&notice.target.token, message))
     }
 
@@ -185,8 +184,27 @@ impl Provider for WebPush {
             "badge": badge,
         });
         let payload = payload.to_string().into_bytes();
-        Box::pin(self.send(token, Message { conversation, payload, keep_secs, urgency: "normal" }))
+        Box::pin(self.send(token, Message { subject: conversation.0, payload, keep_secs, urgency: "normal" }))
     }
+
+    fn ring<'a>(&'a self, notice: &'a Notification, ring: Ring) -> BoxFuture<'a, AttemptResult> {
+        let payload =
+            truncate_to(encryption::PAYLOAD_BYTES_MAX, notice, |title, body| ring_data(notice, ring, title, body));
+        Box::pin(self.send(&notice.target.token, ring_message(notice, payload)))
+    }
+
+    fn can_end_ring(&self) -> bool {
+        true
+    }
+
+    fn end_ring<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
+        Box::pin(self.send(&notice.target.token, ring_message(notice, ring_end_data(notice).to_string().into_bytes())))
+    }
+}
+
+/// A ring has a subject of its own, so that its end replaces it at the push service, and no waiting notification.
+fn ring_message(notice: &Notification, payload: Vec<u8>) -> Message {
+    Message { subject: !notice.conversation.0, payload, keep_secs: notice.keep_secs, urgency: "high" }
 }
 
 fn origin_of(url: &Url) -> String {
@@ -207,8 +225,8 @@ fn parse_listed_host(text: &str) -> Result<String, String> {
 
 /// At the push service, a message replaces the waiting one with the same topic. The hash is salted with the
 /// subscription's secret, so that the service cannot tell which devices share a conversation.
-fn topic(subscription: &Subscription, conversation: ConversationId) -> HeaderValue {
-    let hash = blake3::hash(&[subscription.auth, conversation.0.to_be_bytes()].concat());
+fn topic(subscription: &Subscription, subject: u128) -> HeaderValue {
+    let hash = blake3::hash(&[subscription.auth, subject.to_be_bytes()].concat());
     // These 24 bytes give the 32 characters that a topic may have.
     HeaderValue::try_from(URL_SAFE_NO_PAD.encode(&hash.as_bytes()[..24])).expect("base64 is a valid header value")
 }

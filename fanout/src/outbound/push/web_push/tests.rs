@@ -1,11 +1,12 @@
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use logstore::id::ConversationId;
 use p256::pkcs8::{DecodePrivateKey, LineEnding};
 use skein_test_support::within_timeout;
 
 use super::*;
 use crate::outbound::testing::{
-    ManualClock, MockReply, MockServer, TEST_CLIENT_LIMITS, mock_reply, notice, path, secret_file,
+    ManualClock, MockReply, MockServer, RING, TEST_CLIENT_LIMITS, mock_reply, notice, path, secret_file,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -168,4 +169,19 @@ fn a_bad_setting_is_refused_with_its_key() {
     for host in ["", "*.example.org", "push.example.org/path", "ftp://push", "me@push"] {
         assert_eq!(refused(&key, &|options| options.hosts = vec![host.into()]), "push.providers.web.hosts");
     }
+}
+
+#[tokio::test]
+async fn the_end_of_a_ring_replaces_it_and_no_notification() {
+    let service = MockServer::start(|_| mock_reply(201, "")).await;
+    let (provider, notice) =
+        (open_for(&[&service], ManualClock::new()), Notification { keep_secs: 60, ..notice_at(&service, "a") });
+    provider.ring(&notice, RING).await;
+    provider.end_ring(&notice).await;
+    provider.push(&notice).await;
+    let asked = service.asked();
+    assert_eq!([asked[0].header("ttl"), asked[0].header("urgency")], ["60", "high"]);
+    assert!(
+        asked[0].header("topic") == asked[1].header("topic") && asked[1].header("topic") != asked[2].header("topic")
+    );
 }
