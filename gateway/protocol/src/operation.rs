@@ -197,8 +197,8 @@ operations! {
         /// Starts a call in a 1:1 conversation, which rings all of the other user's devices. If that user's call is
         /// already ringing, returns it instead.
         StartCall = 390, "call.start", StartCall => Call, User, Repeats,
-            refuses NoSuchUser NoSuchConversation NotMember NotAllowed BadRange IdempotencyConflict ClockSkew Expired
-                LimitReached Importing Declined Unchecked RateLimited,
+            refuses NoSuchUser NoSuchConversation NotMember NotAllowed IdempotencyConflict ClockSkew Expired LimitReached
+                Importing Declined Unchecked RateLimited,
             limits user_rings shard_calls conversation_messages shard_effects,
             handler call::start;
         /// Answers a ringing call. Only the first answer succeeds.
@@ -584,7 +584,7 @@ operations! {
             handler account::device::close;
         /// Registers a device to get push notifications while its user is offline, for as long as the session lasts.
         RegisterDevice = 112, "device.register", RegisterDevice => DeviceReply, User, Repeats,
-            refuses NoSuchUser TooLong LimitReached,
+            refuses NoSuchUser NotAllowed TooLong LimitReached,
             limits push_token_bytes[RegisterDevice.device RegisterDevice.token] woken_devices shard_effects,
             frame_bounds RegisterDevice.provider,
             handler push::register;

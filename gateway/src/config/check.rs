@@ -16,7 +16,7 @@ const URL_BYTES_MAX: usize = 256;
 const ROUTE_NAMES: [&str; 7] = ["v1", "media", "admin", "healthz", "readyz", "metrics", "status"];
 
 /// A configuration key with an invalid value, and the reason why it is invalid.
-type InvalidKey = (&'static str, String);
+pub(super) type InvalidKey = (&'static str, String);
 
 impl Config {
     /// Validates the configuration. The error names the invalid key.
@@ -28,6 +28,7 @@ impl Config {
         self.check_sizes()?;
         self.check_memory()?;
         self.check_retention()?;
+        self.calls.check()?;
         self.check_media()?;
         self.check_auth()?;
         self.check_plain_http_hosts()?;
@@ -378,6 +379,10 @@ fn is_loopback(address: SocketAddr) -> bool {
     address.ip().to_canonical().is_loopback()
 }
 
-fn require_valid_key(holds: bool, key: &'static str, why: impl FnOnce() -> String) -> Result<(), InvalidKey> {
+pub(super) fn require_valid_key(
+    holds: bool,
+    key: &'static str,
+    why: impl FnOnce() -> String,
+) -> Result<(), InvalidKey> {
     if holds { Ok(()) } else { Err((key, why())) }
 }

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 mod abuse;
 mod auth;
+mod calls;
 mod check;
 mod cluster_settings;
 mod http;
@@ -38,6 +39,8 @@ mod web;
 
 pub use abuse::{AbuseConfig, Network, Rate};
 pub use auth::{AuthConfig, Deletion, Registration};
+#[doc(hidden)]
+pub use calls::CallsConfig;
 #[doc(hidden)]
 pub(crate) use cluster_settings::SettingValues;
 pub use http::HttpLimits;
@@ -127,6 +130,10 @@ pub struct Config {
     #[doc(hidden)]
     #[serde(default)]
     pub search: SearchConfig,
+    /// Calls.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub calls: CallsConfig,
     /// Media uploads.
     pub media: MediaConfig,
     /// Settings for signing keys, tokens and registration.
@@ -501,6 +508,7 @@ impl Default for Config {
                 block_cache_bytes: Size(256 << 20),
             },
             search: SearchConfig::default(),
+            calls: CallsConfig::default(),
             retention: RetentionConfig { days: 0, records: 0, every: Span(Duration::from_secs(3600)) },
             media: MediaConfig::default(),
             auth: AuthConfig {

@@ -128,6 +128,7 @@ fn check_keys_and_secrets(config: &Config) -> Result<Vec<PathBuf>, StartError> {
     drop(open_providers(config)?);
     drop(WebhookClients::open(config, Arc::new(SystemClock), &Default::default())?);
     drop(before_send::open(config, Arc::new(SystemClock), &Credentials::default())?);
+    drop(super::providers::call_access(config, &Credentials::default())?);
     drop(open_issuers(config, Arc::new(SystemClock))?);
     let mut missing = Vec::new();
     let retired = Some(config.auth.retired_token_key_file.clone()).filter(|path| !path.as_os_str().is_empty());

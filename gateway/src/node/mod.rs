@@ -489,6 +489,7 @@ impl PreparedNode {
         let settings = Settings::new(config, services.limits().clone());
         services.find_devices_in(tails.clone());
         services.streams.push_pieces_to(&tails);
+        services.calls.serve(config.calls.timeouts(), &tails);
         let is_trial = data_dir::is_trial(sequencer.history());
         if is_trial {
             tracing::warn!("{}", trial::NOTICE);
@@ -523,6 +524,7 @@ impl PreparedNode {
             clock,
             registration: Arc::new(RegistrationPolicy::new(&config.auth)).into(),
             issuers,
+            call_access: providers::call_access(config, credentials)?,
             deletion: config.auth.deletion,
             dev: self.identity.dev,
             exports: Arc::default(),

@@ -1,4 +1,4 @@
-//! Setup of the configured push providers and token issuers.
+//! Setup of the configured push providers, token issuers and servers for calls.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,7 +8,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use fanout::issuers::{Issuers, keep_keys};
 use fanout::push::{
-    AttemptResult, InLog, Notification, Provider, ProviderOptions, Providers, Pushed, Retraction, generate_web_push_key,
+    AttemptResult, InLog, Notification, Provider, ProviderOptions, Providers, Pushed, Retraction, Ring,
+    generate_web_push_key,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -18,6 +19,7 @@ use super::credentials::Credentials;
 use super::error::StartError;
 use super::trial::Discard;
 use crate::auth::create_private_file;
+use crate::backend::local::call_access::CallAccessSigner;
 use crate::config::{Config, token_key_path};
 
 /// Opens all push providers. Reads their keys but makes no requests.
@@ -127,6 +129,35 @@ impl Provider for ReloadableProvider {
         let provider = self.0.load_full();
         Box::pin(async move { provider.retract(token, retraction).await })
     }
+
+    fn has_voip(&self) -> bool {
+        self.0.load().has_voip()
+    }
+
+    fn ring<'a>(&'a self, notice: &'a Notification, ring: Ring) -> BoxFuture<'a, AttemptResult> {
+        let provider = self.0.load_full();
+        Box::pin(async move { provider.ring(notice, ring).await })
+    }
+
+    fn can_end_ring(&self) -> bool {
+        self.0.load().can_end_ring()
+    }
+
+    fn end_ring<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, AttemptResult> {
+        let provider = self.0.load_full();
+        Box::pin(async move { provider.end_ring(notice).await })
+    }
+}
+
+/// Reads the secrets of TURN and LiveKit. They are read again if their files change.
+pub(super) fn call_access(
+    config: &Config,
+    credentials: &Credentials,
+) -> Result<Arc<ArcSwap<CallAccessSigner>>, StartError> {
+    let calls = config.calls.clone();
+    let files = vec![calls.turn_secret_file.clone(), calls.livekit_secret_file.clone()];
+    let open = move || CallAccessSigner::open(&calls).map_err(|why| StartError::new(why, "correct the configuration"));
+    credentials.open("calls".into(), files, open)
 }
 
 /// Opens the external token issuers and keeps their keys current. They are opened again if a CA file changes.

@@ -46,6 +46,7 @@ fn to_hook_message(submission: &Submission) -> Threaded<proto::AskedMessage> {
         field: submission.field.into(),
     };
     Threaded::new(asked, ThreadedExtras::root_of(message.kind, &message.body).unwrap_or_default())
+        .with_call(fanout::CallInfo::of(message.kind, &message.body))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use fanout::service::{
     ConversationSummary, ErasureStatus, FoundConversation, MembersPage, ReadersPage, Swept, is_account_deleted,
 };
-use fanout::tail::{Device, DeviceClass, GatewayId, Hint};
+use fanout::tail::{CallSignal, CallStatus, Device, DeviceClass, GatewayId, Hint};
 use fanout::{Code, Extras, RequestError};
 use logstore::id::{
     ConnectionId, ConversationId, ConversationName, HistoryId, LogIndex, SeqId, ShardId, TimeMs, UserId,
@@ -136,10 +136,10 @@ pub(crate) fn thread_summary(summary: &fanout::service::ThreadSummary) -> proto:
     }
 }
 
-/// Like [`record`], and keeps the thread of a reply or of its edit.
+/// Like [`record`], and keeps the thread and the call of a message or of its edit.
 pub(crate) fn threaded_record(stored: &Record) -> skein_protocol::thread::Threaded<proto::Record> {
     let extras = fanout::ThreadedExtras::decode(changes::parts(&stored.head, &stored.body).0).unwrap_or_default();
-    skein_protocol::thread::Threaded::new(record(stored), extras.thread)
+    skein_protocol::thread::Threaded::new(record(stored), extras.thread).with_call(extras.call)
 }
 
 /// Encodes a single record. Deliveries and pages use the faster [`record::put_element`].
@@ -282,7 +282,28 @@ pub fn hint(hint: &Hint) -> Result<(Operation, BytesMut), &RequestError> {
             let piece = proto::StreamPiece { conversation, seq_id, offset, text, replace: None };
             Ok((Operation::StreamHint, encode(&piece)))
         }
+        Hint::Call(status) => Ok((Operation::CallHint, encode(&call(status)))),
+        Hint::CallSignal(CallSignal { conversation, seq, number, received, data }) => {
+            let (conversation, number, received) = (id_bytes(conversation.0), *number, *received);
+            let signal =
+                proto::CallSignal { conversation, seq_id: seq.0, endpoint: 0, number, received, data: data.clone() };
+            Ok((Operation::CallSignalHint, encode(&signal)))
+        }
         Hint::Leave(why) => Err(why),
+    }
+}
+
+pub(crate) fn call(status: &CallStatus) -> proto::Call {
+    proto::Call {
+        conversation: id_bytes(status.conversation.0),
+        seq_id: status.seq.0,
+        caller: status.caller.0,
+        state: status.info.state,
+        video: status.info.video,
+        length_ms: status.info.length_ms,
+        ring_ms: status.ring_ms,
+        keep_alive_ms: status.keep_alive_ms,
+        is_here: false,
     }
 }
 

@@ -8,6 +8,7 @@
 mod account;
 mod admin;
 mod bot;
+mod call;
 pub(crate) mod cluster;
 mod concerned_nodes;
 mod contact;

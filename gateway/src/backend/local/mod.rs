@@ -3,10 +3,12 @@
 //! `about` publishes this node's metadata, and `gateway_status` publishes the status of the gateways connected to it.
 //! `exports` holds the snapshots that are being exported. `auditor` records administrative actions, and
 //! `act_as_quota` limits its entries for keys that act as users. `core_addresses` lists where gateways reach the cores.
+//! `call_access` signs credentials for TURN and LiveKit.
 
 pub mod about;
 mod act_as_quota;
 pub(crate) mod auditor;
+pub(crate) mod call_access;
 pub(crate) mod core_addresses;
 pub(crate) mod exports;
 pub(crate) mod gateway_status;
@@ -27,6 +29,7 @@ use sequencer::{Clock, NodeLevel, Sequencer, ShardHandle};
 use self::about::NodeInfo;
 use self::act_as_quota::ActAsQuotas;
 use self::auditor::LastAuditTimeByOperation;
+use self::call_access::CallAccessSigner;
 use self::exports::Exports;
 use self::gateway_status::ConnectedGatewayStatuses;
 use super::handles::GatewayHandle;
@@ -50,6 +53,7 @@ pub(crate) struct LocalCore {
     pub(crate) registration: ArcSwap<RegistrationPolicy>,
     /// The trusted external identity providers.
     pub(crate) issuers: Arc<ArcSwap<Arc<Issuers>>>,
+    pub(crate) call_access: Arc<ArcSwap<CallAccessSigner>>,
     /// Policy for the messages of deleted accounts.
     pub(crate) deletion: Deletion,
     /// Whether the data directory was created by `--dev`. Exports of the directory carry the same flag.

@@ -20,6 +20,7 @@ pub(super) fn cost_of(operation: Option<Operation>, body: &[u8], messages_max: u
         Some(Operation::Send) => send::count_messages(body).min(messages_max),
         Some(Operation::EditMessage | Operation::React | Operation::Recall | Operation::ForwardMessages) => 1,
         Some(Operation::OpenStream | Operation::AppendToStream | Operation::FinishStream) => 1,
+        Some(Operation::StartCall) => 1,
         // A newer core node may know the operation, so it costs as much as any single request.
         None => 1,
         _ => 0,

@@ -29,8 +29,13 @@ pub(super) const SESSION_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// service).
 const DRAINED_RETRY_AFTER: Duration = Duration::from_millis(500);
 /// The capabilities this server supports. The `hello` reply lists those that both sides support.
-const CAPABILITIES: &[&str] =
-    &[capability::WITHOUT_RECEIPTS, capability::SPARSE_CURSOR, capability::THREADS, capability::ROOMS];
+const CAPABILITIES: &[&str] = &[
+    capability::WITHOUT_RECEIPTS,
+    capability::SPARSE_CURSOR,
+    capability::THREADS,
+    capability::ROOMS,
+    capability::CALLS,
+];
 
 /// Answers a `hello` request. Returns the claims of the caller's token, or `None` if the request is refused.
 pub(super) async fn answer(

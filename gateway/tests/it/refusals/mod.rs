@@ -32,6 +32,7 @@ impl Fixture {
         let mut tokens = BTreeMap::from([("", String::new()), ("boss", admin)]);
         let mut names = BTreeMap::from([
             ("$long", "x".repeat(600)),
+            ("$huge", "x".repeat(32_769)),
             ("$too_many_users", format!("{:?}", [1; 101])),
             ("$too_many_accounts", format!("[{}]", ["{}"; 1001].join(","))),
             ("$too_many_names", format!("{:?}", ["x"; 1001])),
@@ -218,6 +219,15 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
         "shop as ben",
         r#"{"conversation": "$streaming", "seq_id": $complete, "text": "done"}"#,
     ),
+    ("$line", "/conversation", "conversation.open", "cam", r#"{"user": "$gus"}"#),
+    (
+        "$ring",
+        "/seq_id",
+        "call.start",
+        "cam",
+        r#"{"conversation": "$line", "endpoint": "1", "client_msg_id": "$rang"}"#,
+    ),
+    ("", "", "call.answer", "gus", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "2"}"#),
     ("", "", "system.send", "boss", r#"{"user": "$gus", "text": "hello", "request_id": "$rang"}"#),
     ("", "", "system.broadcast", "boss", r#"{"text": "hello", "request_id": "$rang"}"#),
     ("", "", "user.set_external_id", "boss", r#"{"user": "$gus", "external_id": "Ab3X"}"#),
@@ -248,6 +258,8 @@ async fn every_operation_refuses_with_the_errors_that_the_table_lists() {
         (limits.batch_messages, limits.cursor_moves, limits.find_users, limits.watched_users) = (3, 3, 5, 3);
         (limits.change_users, limits.group_members, limits.interest_conversations) = (5, 5, 2);
         (limits.friends, limits.user_bots) = (2, 1);
+        config.calls.silence_timeout = "1h".parse().unwrap();
+        config.calls.ring_timeout = "10m".parse().unwrap();
         (limits.text_bytes, limits.group_text_bytes, limits.profile_bytes) = (1000, 500, 500);
         (limits.push_token_bytes, limits.media_bytes, limits.media_day_bytes) = (500, 1000, 500);
     })

@@ -295,6 +295,7 @@ fn describe_outbound_metrics() {
     );
     describe_gauge!("skein_search_behind_seconds", "How long a search index has been behind its replica's log");
     describe_counter!("skein_search_rebuilds_total", "Search indexes that were deleted to be rebuilt, as after damage");
+    describe_gauge!("skein_calls_open", "Calls that are ringing or in progress, on the shards that this node leads");
     describe_gauge!("skein_push_waiting", "Notifications that are queued or were sent in the last few seconds");
     describe_gauge!(
         "skein_push_behind_entries",

@@ -285,6 +285,68 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     (
+        "call.start",
+        &[
+            ("cam", r#"{"conversation": "$line"}"#, Code::BadField),
+            ("ben", r#"{"conversation": "$ben_and_nobody", "endpoint": "3"}"#, Code::NoSuchUser),
+            ("ben", r#"{"conversation": "$nothing", "endpoint": "3"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$line", "endpoint": "3"}"#, Code::NotMember),
+            ("ada", r#"{"conversation": "$eve_and_ada", "endpoint": "3"}"#, Code::NotAllowed),
+            ("ben", r#"{"conversation": "$group", "endpoint": "3"}"#, Code::NotAllowed),
+            ("gus", r#"{"conversation": "$line", "endpoint": "3"}"#, Code::NotAllowed),
+            (
+                "cam",
+                r#"{"conversation": "$line", "endpoint": "3", "client_msg_id": "$rang", "video": true}"#,
+                Code::IdempotencyConflict,
+            ),
+            ("cam", r#"{"conversation": "$line", "endpoint": "3", "client_msg_id": "$future"}"#, Code::ClockSkew),
+        ],
+    ),
+    (
+        "call.answer",
+        &[
+            ("eve", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NoSuchConversation),
+            ("gus", r#"{"conversation": "$line", "seq_id": 99, "endpoint": "3"}"#, Code::BadRange),
+            ("gus", r#"{"conversation": "$line", "endpoint": "3"}"#, Code::BadField),
+            ("gus", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NotAllowed),
+            ("cam", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NotAllowed),
+        ],
+    ),
+    (
+        "call.signal",
+        &[
+            ("eve", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NoSuchConversation),
+            ("gus", r#"{"conversation": "$line", "seq_id": 99, "endpoint": "3"}"#, Code::BadRange),
+            ("gus", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3", "data": "x"}"#, Code::NotAllowed),
+            ("gus", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3", "data": "$huge"}"#, Code::TooLong),
+        ],
+    ),
+    (
+        "call.end",
+        &[
+            ("eve", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NoSuchConversation),
+            ("gus", r#"{"conversation": "$line", "seq_id": 99, "endpoint": "3"}"#, Code::BadRange),
+            ("gus", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NotAllowed),
+        ],
+    ),
+    (
+        "call.get",
+        &[
+            ("eve", r#"{"conversation": "$line", "seq_id": $ring, "endpoint": "3"}"#, Code::NoSuchConversation),
+            ("gus", r#"{"conversation": "$line", "seq_id": 99, "endpoint": "3"}"#, Code::BadRange),
+        ],
+    ),
+    (
+        "call.access",
+        &[
+            ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$left"}"#, Code::NotMember),
+            ("eve", r#"{"conversation": "$line"}"#, Code::NotMember),
+            ("ada", r#"{"conversation": "$eve_and_ada"}"#, Code::NotAllowed),
+            ("ben", r#"{"conversation": "$group"}"#, Code::NotAllowed),
+        ],
+    ),
+    (
         "receipt.delivered",
         &[
             ("ben", r#"{"moves": [{"conversation": "$group", "seq_id": 99}]}"#, Code::CursorAhead),

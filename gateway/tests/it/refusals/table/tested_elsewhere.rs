@@ -243,7 +243,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::Expired],
-        "message.send message.forward message.stream_open",
+        "message.send message.forward message.stream_open call.start",
         "an id from before what was trimmed since",
         "sequencer/state/tests/it/state/removals.rs",
         "a_retry_of_a_possibly_trimmed_message_is_permanently_refused_as_expired",
@@ -267,7 +267,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::Importing],
-        "message.send message.forward message.stream_open system.send group.create conversation.open",
+        "message.send message.forward message.stream_open call.start system.send group.create conversation.open",
         "a conversation that is being imported",
         "sequencer/state/tests/it/state/imports.rs",
         "an_imported_conversation_is_invisible_until_complete_and_then_usable",
@@ -299,7 +299,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     (
         &[Code::Dissolved],
         "message.send message.forward message.edit message.react group.add group.set group.announce group.role \
-         group.transfer group.mute group.invite group.answer group.join group.approve group.pin message.stream_open \
+         group.transfer group.mute group.invite group.answer group.join group.approve group.pin message.stream_open call.access \
          message.pin group.nickname group.member_extra group.link group.unlink conversation.expire moderation.remove",
         "members who are still being taken out",
         "sequencer/state/tests/it/state/group_edits.rs",
@@ -332,6 +332,34 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "a lower limit",
         "fanout/tests/it/bans.rs",
         "bans_are_rate_limited",
+    ),
+    (
+        &[Code::LimitReached],
+        "call.start",
+        "16,384 open calls",
+        "sequencer/state/tests/it/state/calls.rs",
+        "calls_need_level_11_and_are_limited_per_shard",
+    ),
+    (
+        &[Code::RateLimited],
+        "call.start call.signal",
+        "many requests",
+        "fanout/tests/it/calls.rs",
+        "rings_and_signals_are_limited",
+    ),
+    (
+        &[Code::Declined, Code::Unchecked],
+        "call.start",
+        "a pre-send hook",
+        "fanout/tests/it/before_send.rs",
+        "a_call_rings_only_if_the_hook_allows_it",
+    ),
+    (
+        &[Code::NotAllowed],
+        "device.register",
+        "a cluster below format level 11",
+        "fanout/tests/it/calls.rs",
+        "calls_and_voip_tokens_need_level_11",
     ),
     (
         &[Code::LimitReached],

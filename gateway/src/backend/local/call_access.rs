@@ -1,0 +1,100 @@
+//! Signs the credentials with which devices reach the servers that carry a call's audio and video.
+//!
+//! Invariant: those servers are never contacted. They check a credential with the secret that they share with this node.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use fanout::push::{Secret, read_secret};
+use fanout::{Code, RequestError};
+use jsonwebtoken::{EncodingKey, Header};
+use logstore::id::{ConversationId, TimeMs, UserId};
+use ring::hmac;
+use serde_json::json;
+
+use crate::config::CallsConfig;
+use crate::wire::proto::{CallAccess, IceServer, LiveKitAccess};
+
+/// A LiveKit token is valid from this long ago, in case LiveKit's clock is behind.
+const CLOCK_SKEW_SECONDS: u64 = 60;
+
+/// The `[calls]` section with its secrets.
+pub(crate) struct CallAccessSigner {
+    config: CallsConfig,
+    turn_secret: Option<Secret>,
+    livekit_secret: Option<Secret>,
+}
+
+/// A member who joins a group's call.
+pub(crate) struct Participant {
+    pub user: UserId,
+    pub name: String,
+    pub may_speak: bool,
+}
+
+impl CallAccessSigner {
+    /// Reads the secrets. The error names the configuration key.
+    pub fn open(config: &CallsConfig) -> Result<CallAccessSigner, String> {
+        let read = |key: &str, file: &std::path::Path| {
+            let secret = (!file.as_os_str().is_empty()).then(|| read_secret(file)).transpose();
+            secret.map_err(|why| format!("key \"calls.{key}\": {}: {why}", file.display()))
+        };
+        Ok(CallAccessSigner {
+            config: config.clone(),
+            turn_secret: read("turn_secret_file", &config.turn_secret_file)?,
+            livekit_secret: read("livekit_secret_file", &config.livekit_secret_file)?,
+        })
+    }
+
+    /// The ICE servers for a 1:1. The TURN credential is that of the "TURN REST API", coturn's `use-auth-secret`.
+    pub fn for_direct(&self, user: UserId, now: TimeMs) -> CallAccess {
+        let CallsConfig { stun_urls, turn_urls, relay_only, .. } = &self.config;
+        let mut access = CallAccess { relay_only: *relay_only, ..CallAccess::default() };
+        if !stun_urls.is_empty() && !relay_only {
+            access.ice_servers.push(IceServer { urls: stun_urls.clone(), ..IceServer::default() });
+        }
+        if let Some(secret) = &self.turn_secret {
+            let expires = self.expiry_seconds(now);
+            let username = format!("{expires}:{user}");
+            let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.reveal().as_bytes());
+            let credential = STANDARD.encode(hmac::sign(&key, username.as_bytes()));
+            access.ice_servers.push(IceServer { urls: turn_urls.clone(), username, credential });
+            access.expires_ms = expires * 1000;
+        }
+        access
+    }
+
+    /// A token for the group's LiveKit room.
+    pub fn for_group(
+        &self,
+        group: ConversationId,
+        member: Participant,
+        now: TimeMs,
+    ) -> Result<CallAccess, RequestError> {
+        let unset =
+            || RequestError::new(Code::NotAllowed, "this server has no calls in groups: calls.livekit_url is not set");
+        let key = EncodingKey::from_secret(self.livekit_secret.as_ref().ok_or_else(unset)?.reveal().as_bytes());
+        let (Participant { user, name, may_speak }, room, expires) =
+            (member, group.to_string(), self.expiry_seconds(now));
+        let claims = json!({
+            "iss": self.config.livekit_key,
+            "sub": user.to_string(),
+            "name": name,
+            "nbf": (now.0 / 1000).saturating_sub(CLOCK_SKEW_SECONDS),
+            "exp": expires,
+            "video": {
+                "room": room,
+                "roomJoin": true,
+                "canSubscribe": true,
+                "canPublish": may_speak,
+                "canPublishData": may_speak,
+            },
+        });
+        let token = jsonwebtoken::encode(&Header::default(), &claims, &key).expect("HS256 signs with any secret");
+        let livekit = LiveKitAccess { url: self.config.livekit_url.clone(), room, token };
+        Ok(CallAccess { livekit: Some(livekit), expires_ms: expires * 1000, ..CallAccess::default() })
+    }
+
+    fn expiry_seconds(&self, now: TimeMs) -> u64 {
+        now.0.div_ceil(1000) + self.config.credential_lifetime.0.as_secs()
+    }
+}
