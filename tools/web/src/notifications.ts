@@ -23,7 +23,12 @@ export interface MessageNotification {
 /** A browser may store a notification's data as JSON. One without any is a placeholder. */
 type Data = { seq: string; message: string } | null | undefined;
 
-const ICON = "./icon-192.png";
+/** That of an incoming call, which `ring-notifications.ts` shows. `ring` is the call's position. */
+export type RingData = { ring: string; expiresMs: number };
+
+/** The tag of an incoming call is this and the conversation's id. */
+export const RING_TAG_PREFIX = "ring/";
+export const ICON = "./icon-192.png";
 
 /** Shows a message from a tab, unless it or a newer one is shown already, or `isCurrent` says that it is too late. */
 export function showMessageNotification(
@@ -64,13 +69,17 @@ export function blankNotification(
   });
 }
 
-/** Closes the outdated notifications, and all placeholders. */
+/** Closes the outdated notifications, the expired rings, and all placeholders. */
 export function closeNotifications(
   worker: ServiceWorkerRegistration,
   isOutdated: (subject: Subject) => boolean | Promise<boolean>,
 ): Promise<void> {
   return inTurn(worker, async () => {
     for (const notification of await worker.getNotifications()) {
+      if (notification.tag.startsWith(RING_TAG_PREFIX)) {
+        if (((notification.data as RingData | null)?.expiresMs ?? 0) <= Date.now()) notification.close();
+        continue;
+      }
       const subject = readSubject(notification);
       if (!subject || (await isOutdated(subject))) notification.close();
     }
@@ -86,7 +95,7 @@ async function alert(worker: ServiceWorkerRegistration, news: MessageNotificatio
   await noteAlert(news.subject);
 }
 
-function showPlaceholder(worker: ServiceWorkerRegistration, tag: string): Promise<void> {
+export function showPlaceholder(worker: ServiceWorkerRegistration, tag: string): Promise<void> {
   return worker.showNotification("Skein", { tag, icon: ICON, silent: true });
 }
 
@@ -111,6 +120,6 @@ function readSubject(notification: Notification): Subject | undefined {
   return data ? { conversation: notification.tag, seq: BigInt(data.seq), message: BigInt(data.message) } : undefined;
 }
 
-async function inTurn<T>(worker: ServiceWorkerRegistration, change: () => Promise<T>): Promise<T> {
+export async function inTurn<T>(worker: ServiceWorkerRegistration, change: () => Promise<T>): Promise<T> {
   return await navigator.locks.request(`${worker.scope}notifications`, change);
 }

@@ -4,6 +4,7 @@ import { computed, effect, signal } from "@preact/signals";
 import { toHex, type PendingMessage, type proto, type Session, type Store } from "skein-client";
 import { Friendship, SessionView } from "skein-client/view";
 import { t } from "../i18n/index.ts";
+import { Calls } from "./calls.ts";
 import { DraftFiles } from "./draft-files.ts";
 import { Drafts } from "./drafts.ts";
 import { Media } from "./media.ts";
@@ -21,6 +22,7 @@ export const pageVisible = signal(!document.hidden);
 document.addEventListener("visibilitychange", () => (pageVisible.value = !document.hidden));
 
 export class Account extends SessionView {
+  readonly calls: Calls;
   readonly drafts: Drafts;
   readonly draftFiles: DraftFiles;
   readonly media: Media;
@@ -31,6 +33,7 @@ export class Account extends SessionView {
 
   constructor(session: Session, store: Store) {
     super(session, store, { labels: t });
+    this.calls = new Calls(session);
     this.drafts = new Drafts(session, store);
     this.draftFiles = new DraftFiles(session, store);
     this.media = new Media(session, store, this.connection);

@@ -4,6 +4,7 @@
 
 import { effect, signal, untracked } from "@preact/signals";
 import {
+  callStatusOf,
   fromHex,
   isImported,
   isMessage,
@@ -94,6 +95,7 @@ function watchMessages(account: Account): () => void {
 
 /** Returns the message that a record alerts of. A stream alerts once, with the text of the edit that ends it. */
 function findNews(record: proto.Record): proto.Record | undefined {
+  if (callStatusOf(record)) return findMissedCall(record);
   const state = streamStateOf(record);
   // A stream that ends without text, as before the recall of a refused one, has nothing to read.
   if (state === "open" || (state === "interrupted" && textOf(record) === "…")) return undefined;
@@ -102,6 +104,12 @@ function findNews(record: proto.Record): proto.Record | undefined {
   if (state && record.changes?.edits) return undefined;
   const message = unwrapSystemMessage(record);
   return isMessage(message) && !isImported(message) ? message : undefined;
+}
+
+/** A ring has alerts of its own. Its message alerts only once the call is missed, which an edit may report. */
+function findMissedCall(record: proto.Record): proto.Record | undefined {
+  if (callStatusOf(record) !== "missed" || isImported(record)) return undefined;
+  return record.edited ? { ...record, kind: record.edited.kind, seqId: record.edited.seqId } : record;
 }
 
 async function alertOfMessage(account: Account, message: proto.Record): Promise<void> {
@@ -169,7 +177,7 @@ async function isInOwnThread({ session, me }: Account, message: proto.Record): P
   return [root, ...records].some((record) => record?.sender === me && !record.removed);
 }
 
-function withWorker(use: (worker: ServiceWorkerRegistration) => Promise<void>): void {
+export function withWorker(use: (worker: ServiceWorkerRegistration) => Promise<void>): void {
   if (canNotify) navigator.serviceWorker.ready.then(use).catch(console.debug);
 }
 

@@ -12,8 +12,13 @@ addEventListener("focus", readFocus);
 addEventListener("blur", readFocus);
 document.addEventListener("visibilitychange", readFocus);
 
-/** Whether the user is at this page, and no dialog covers it. */
-export const attentive = computed(() => pageVisible.value && pageFocused.value && !dialogIsOpen.value);
+export const pageInUse = computed(() => pageVisible.value && pageFocused.value);
+
+/** Set while a call takes the place of the chats. */
+export const chatsHidden = signal(false);
+
+/** Whether the user is at this page, and no dialog or call covers it. */
+export const attentive = computed(() => pageInUse.value && !dialogIsOpen.value && !chatsHidden.value);
 
 /** The conversation whose end is on the screen, so that a new message scrolls into view. */
 export const followedConversation = signal<string>();

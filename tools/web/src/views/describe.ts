@@ -1,8 +1,8 @@
 // One-line descriptions of conversations, records and users, in the current language.
 
-import { Kind, streamStateOf, toHex, Watching, type proto } from "skein-client";
+import { callStatusOf, Kind, streamStateOf, toHex, Watching, type proto } from "skein-client";
 import { cutPreview, isGroup, readText, Standing, type Content } from "skein-client/view";
-import { formatDateTime, formatList, formatRecent, isolate } from "../i18n/format.ts";
+import { formatDateTime, formatDuration, formatList, formatRecent, isolate } from "../i18n/format.ts";
 import { t } from "../i18n/index.ts";
 import type { Account } from "../model/account.ts";
 import { toPlainText } from "../text/styles.ts";
@@ -37,8 +37,25 @@ export function summarize(account: Account, record: proto.Record): string {
   if (record.membership) return describeMembership(scope, record.membership, record.seqId === 1n);
   if (record.group) return describeGroupChange(scope, record.group, record.sender);
   if (record.removed) return t().recalledMessage;
+  if (callStatusOf(record)) return describeCall(account, record);
   const summary = summarizeContent(record, account.people.isBot(record.sender));
   return streamStateOf(record) === "interrupted" ? cutPreview(t().interruptedText(summary)) : summary;
+}
+
+/** Words a call's message for its caller or its callee. The message's own text is in English, and the same for both. */
+export function describeCall({ me }: Account, message: proto.Record): string {
+  const { video = false, lengthMs = 0n } = message.extras?.call ?? {};
+  const call = t().call(video);
+  switch (callStatusOf(message)) {
+    case "answered":
+      return t().callInProgress(call);
+    case "missed":
+      return message.sender === me ? t().unansweredCall(call) : t().missedCall(video);
+    case "declined":
+      return t().declinedCall(call);
+    default:
+      return lengthMs > 0n ? t().callOfLength(call, formatDuration(Number(lengthMs))) : call;
+  }
 }
 
 /** The summary has no formatting markers. */

@@ -12,6 +12,9 @@ import { EmptyState, Spinner } from "../ui/layout.tsx";
 import { closeMenu, MenuHost } from "../ui/menu.tsx";
 import { ToastHost } from "../ui/toast.tsx";
 import { startAlerts } from "./alerts.ts";
+import { startCallAlerts } from "./call/alerts.ts";
+import { Rings } from "./call/rings.tsx";
+import { CallHost } from "./call/view.tsx";
 import { PlaybackBar } from "./chat/audio.tsx";
 import { Chat } from "./chat/chat.tsx";
 import { guardDrafts } from "./chat/recovery.ts";
@@ -26,6 +29,7 @@ import { Sidebar } from "./sidebar/sidebar.tsx";
 export function Shell() {
   const account = useAccount();
   useEffect(() => startAlerts(account), [account]);
+  useEffect(() => startCallAlerts(account), [account]);
   useEffect(() => startShortcuts(account), [account]);
   useEffect(() => startPush(account), [account]);
   useEffect(() => guardDrafts(account), [account]);
@@ -37,8 +41,10 @@ export function Shell() {
       <div class="connection" role="status">
         <ConnectionBanner />
       </div>
+      <Rings />
       <NotificationOffer />
       <PlaybackBar />
+      <CallHost />
       <div class="panes">
         <Sidebar />
         <OpenConversation />

@@ -3,6 +3,7 @@
 // It caches the app's own files and nothing else. The cache is named after their hash, so a new release installs a
 // complete new set and the app never runs a mixture of two.
 
+import { RING_TAG_PREFIX } from "../notifications.ts";
 import { handlePush } from "./push.ts";
 import { resubscribe } from "./resubscribe.ts";
 
@@ -32,7 +33,7 @@ self.addEventListener("pushsubscriptionchange", (event) =>
 );
 self.addEventListener("notificationclick", (event) => {
   event.notification.close();
-  event.waitUntil(openConversation(event.notification.tag));
+  event.waitUntil(openConversation(event.notification.tag.replace(RING_TAG_PREFIX, "")));
 });
 
 async function openConversation(id: string): Promise<void> {

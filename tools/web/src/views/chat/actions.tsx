@@ -2,7 +2,7 @@
 
 import { useSignal } from "@preact/signals";
 import { Copy, Forward, MessagesSquare, Pencil, Reply, SmilePlus, Trash2, Undo2, Users } from "lucide-preact";
-import { Kind, streamStateOf, threadOf, toHex, type proto } from "skein-client";
+import { callStatusOf, Kind, streamStateOf, threadOf, toHex, type proto } from "skein-client";
 import { canManage, cutPreview, readText, SYSTEM_USER } from "skein-client/view";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -35,7 +35,8 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const moderates = row !== undefined && chat.isGroup && canManage(conversations.group(row));
   const isFromOtherUser = message.sender !== me && message.sender !== SYSTEM_USER;
   const isGrowing = streamStateOf(message) === "open";
-  const text = readText(message);
+  const isCall = callStatusOf(message) !== undefined;
+  const text = isCall ? "" : readText(message);
   const reactions = REACTIONS.map((emoji) => {
     return { emoji, label: t().reactWith(emoji), run: () => toggleReaction(account, message, emoji) };
   });
@@ -65,7 +66,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
       Boolean(message.changes?.reactions.length) && { icon: Users, label: t().whoReacted, run: showReactors },
       text !== "" && isSecureContext && { icon: Copy, label: t().copy, run: copy },
       // A copy would outlive a disappearing message.
-      message.expiresAtMs === 0n && !isGrowing && { icon: Forward, label: t().forward, run: forward },
+      message.expiresAtMs === 0n && !isGrowing && !isCall && { icon: Forward, label: t().forward, run: forward },
       row !== undefined && conversations.canPin(row) && makePinAction(account, row, seqId),
       active && isEditable(message, me) && { icon: Pencil, label: t().edit, run: () => chat.startEdit(message) },
       isFromOtherUser && makeMessageReport(account, message),
@@ -77,7 +78,8 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
 }
 
 export function isEditable(message: proto.Record, me: bigint): boolean {
-  return message.sender === me && isEditableKind(message.kind) && !message.removed && streamStateOf(message) !== "open";
+  const isFixed = message.removed || streamStateOf(message) === "open" || callStatusOf(message) !== undefined;
+  return message.sender === me && isEditableKind(message.kind) && !isFixed;
 }
 
 /** A text can be edited, and so can the caption of a file. */

@@ -10,6 +10,7 @@ import { navigate, requestedMessage, route, type Panel } from "../../route.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { reportFailure } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
+import { CallButtons } from "../call/chat.tsx";
 import { useAccount } from "../context.ts";
 import { describePresence, describeTyping } from "../describe.ts";
 import { Rejoin } from "../join.tsx";
@@ -113,6 +114,7 @@ function Header({ chat, row }: Props) {
         </h1>
         {status && <p class={typing ? "truncate activity" : "truncate muted"}>{status}</p>}
       </div>
+      <CallButtons row={row} />
       <IconButton
         icon={ArrowUpToLine}
         label={t().jumpToStart}

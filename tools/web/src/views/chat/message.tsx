@@ -4,13 +4,14 @@ import { useComputed } from "@preact/signals";
 import { Check, CheckCheck, CircleAlert, Clock, Ellipsis, Megaphone, type LucideIcon } from "lucide-preact";
 import type { TargetedMouseEvent } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { isMessage, type PendingMessage, type proto, type StreamState } from "skein-client";
+import { callStatusOf, isMessage, type PendingMessage, type proto, type StreamState } from "skein-client";
 import { type Delivery } from "skein-client/view";
 import { formatDay, formatTime, isSameDay } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import { IconButton } from "../../ui/button.tsx";
 import { RichText } from "../../ui/text.tsx";
 import { pickHue, UserAvatar } from "../avatar.tsx";
+import { CallMessage } from "../call/chat.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, listNames, summarize } from "../describe.ts";
 import { BotTag } from "../person.tsx";
@@ -89,8 +90,9 @@ function Message({ chat, record, first }: { chat: ChatState; record: proto.Recor
   const account = useAccount();
   const { message, state } = useStream(record);
   const element = useHitFocus(chat, message.seqId);
-  // A stream ends with an edit.
-  const edited = !message.removed && (message.changes?.edits ?? 0) > 0 && state === undefined;
+  const isCall = callStatusOf(message) !== undefined;
+  // A stream ends with an edit, and so does a call.
+  const edited = !message.removed && (message.changes?.edits ?? 0) > 0 && state === undefined && !isCall;
   const own = message.sender === account.me;
   const showsSender = chat.isGroup && !own;
   const highlighted = useComputed(() => chat.highlighted.value === message.seqId).value;
@@ -139,6 +141,8 @@ function Message({ chat, record, first }: { chat: ChatState; record: proto.Recor
         )}
         {message.removed ? (
           <p class="text muted">{t().recalledMessage}</p>
+        ) : isCall ? (
+          <CallMessage message={message} />
         ) : (
           <MessageContent chat={chat} message={message} sender={message.sender} origin={message} />
         )}

@@ -1,6 +1,6 @@
 import { AtSign, BellOff, Pin } from "lucide-preact";
 import { useComputed } from "@preact/signals";
-import { isMessage, toHex, type proto } from "skein-client";
+import { callStatusOf, isMessage, toHex, type proto } from "skein-client";
 import { isGroup, isMemberData, isMuted } from "skein-client/view";
 import { formatRecent } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -69,6 +69,7 @@ function Preview({ row, open }: { row: proto.Conversation; open: boolean }) {
     );
   const { last } = row;
   if (!last || isMemberData(last)) return <PreviewText text={t().noMessages} />;
+  if (callStatusOf(last)) return <PreviewText text={summarize(account, last)} />;
   const namesSender = isMessage(last) && (isGroup(row.conversation) || last.sender === account.me);
   return (
     <>
