@@ -30,7 +30,7 @@ impl SkeinClient {
     }
 
     /// Queues a signal for the other device, and returns at once. Fails with the code `too_long` above 32 KiB, with
-    /// `limit_reached` while 256 signals are unconfirmed, and with `not_allowed` unless the call is open on this device.
+    /// `limit_reached` while 256 signals are unconfirmed, and with `not_allowed` unless the call is open and here.
     pub fn send_call_signal(&self, conversation: String, seq: i64, data: String) -> Result<(), SkeinError> {
         let call = parse_position(&conversation, seq)?;
         self.device.running_client()?;

@@ -1,7 +1,7 @@
 //! The signalling of calls. The application carries the audio and video, usually with WebRTC.
 //!
-//! `tracker` decides, without I/O, with one `known` call and one `channel` for each call. `task` gives it the pushes and
-//! makes its requests. The methods here make the requests that the application asks for.
+//! `tracker` decides, without I/O, with one `known` call and one `channel` for each call. `task` gives it the pushes
+//! and makes its requests. The methods here make the requests that the application asks for.
 //!
 //! Invariant: every request has the same endpoint, so each reply says whether this device takes part, even if the reply
 //! to its start or answer was lost.
