@@ -486,6 +486,18 @@ class Round:
         self.check("dan", "group.watch", {"conversation": group})
         self.check_history("dan", group)
 
+    def calls(self) -> None:
+        """Level 11. Two calls have ended, and one with `dan` is still in progress."""
+        direct, still_open = self.open("ann", "ben"), self.open("ann", "dan")
+        for conversation, callee, answers in [(direct, "ben", False), (direct, "ben", True), (still_open, "dan", True)]:
+            seq = self.call("ann", "call.start", conversation=conversation, endpoint="1", video=answers)["seq_id"]
+            if answers:
+                self.call(callee, "call.answer", conversation=conversation, seq_id=seq, endpoint="2")
+            if callee == "ben":
+                self.call(callee, "call.end", conversation=conversation, seq_id=seq, endpoint="2")
+        self.check_history("ben", direct)
+        self.check("dan", "call.get", {"conversation": still_open, "endpoint": "2"}, ignore=["keep_alive_ms"])
+
     def threads(self) -> None:
         """Level 11. The thread has two pages, and its newest reply is recalled."""
         group = self.group("Threaded", "ben")

@@ -29,6 +29,10 @@ pub(super) const RATE_RETRY_AFTER: Duration = Duration::from_secs(1);
 const UNLIMITED_RATE: u64 = 1_000_000;
 /// How long a request waits for the counts of other nodes.
 const LEADER_COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+/// More calls than anyone dials by hand.
+const RINGS_PER_MINUTE_MAX: usize = FIXED_LIMITS.user_rings;
+/// Enough for the burst of ICE candidates with which a call connects.
+const CALL_SIGNALS_PER_SECOND_MAX: usize = FIXED_LIMITS.user_call_signals;
 
 /// Whether `limits.conversation_messages` is low enough to be enforced.
 pub fn limits_conversation_rate(limits: &Limits) -> bool {
@@ -139,8 +143,8 @@ impl Counts {
             Rate::UserSignals => self.limits.user_signals,
             Rate::UserGroupAdditions => self.limits.user_group_adds,
             Rate::UserSearches => self.limits.user_searches,
-            Rate::UserRings => FIXED_LIMITS.user_rings as u64,
-            Rate::UserCallSignals => FIXED_LIMITS.user_call_signals as u64,
+            Rate::UserRings => RINGS_PER_MINUTE_MAX as u64,
+            Rate::UserCallSignals => CALL_SIGNALS_PER_SECOND_MAX as u64,
         }
     }
 

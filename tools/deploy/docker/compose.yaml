@@ -32,6 +32,10 @@ x-node-environment: &node-environment
   SKEIN_ABUSE__PROXY_PROTOCOL_FROM: 172.28.74.10
   SKEIN_ABUSE__HTTP_PROXY_PROTOCOL_FROM: 172.28.74.10
   SKEIN_ABUSE__FORWARDED_FOR_FROM: 172.28.74.11
+  # These are unset, unless calls.env or the shell sets them.
+  SKEIN_CALLS__TURN_URLS:
+  SKEIN_CALLS__TURN_SECRET_FILE:
+  SKEIN_CALLS__RELAY_ONLY:
 
 services:
   # Creates the keys, certificates and configuration files, once.
@@ -44,8 +48,9 @@ services:
     entrypoint: [sh, -ec]
     command:
       - |
-        umask 077 && mkdir -p s3
+        umask 077 && mkdir -p s3 turn
         test -s s3/secret || head -c 24 /dev/urandom | base64 >s3/secret
+        test -s turn/secret || head -c 24 /dev/urandom | base64 >turn/secret
         test -d files || skein config prepare --out files --hosts node-1,node-2,node-3 --public-host localhost \
           --s3-endpoint http://s3:9000 --s3-bucket skein --s3-key-id skein --s3-secret-key-file s3/secret
     volumes: ["configuration:/var/lib/skein"]
@@ -75,18 +80,21 @@ services:
     volumes:
       - data-1:/var/lib/skein
       - { type: volume, source: configuration, target: /etc/skein, read_only: true, volume: { subpath: files/node-1 } }
+      - &turn-secret { type: volume, source: configuration, target: /etc/turn, read_only: true, volume: { subpath: turn } }
   node-2:
     <<: *node
     environment: { <<: *node-environment, NODE: "2" }
     volumes:
       - data-2:/var/lib/skein
       - { type: volume, source: configuration, target: /etc/skein, read_only: true, volume: { subpath: files/node-2 } }
+      - *turn-secret
   node-3:
     <<: *node
     environment: { <<: *node-environment, NODE: "3" }
     volumes:
       - data-3:/var/lib/skein
       - { type: volume, source: configuration, target: /etc/skein, read_only: true, volume: { subpath: files/node-3 } }
+      - *turn-secret
 
   haproxy:
     image: haproxy:3.0
@@ -116,6 +124,33 @@ services:
       - ../nginx/nginx.conf:/etc/nginx/nginx.conf:ro
       - { type: volume, source: configuration, target: /etc/nginx/skein, read_only: true, volume: { subpath: files/gateway } }
 
+  # Relays calls between devices that cannot reach each other: docker compose --env-file calls.env up
+  coturn:
+    profiles: [calls]
+    image: coturn/coturn:4.6.3
+    # The owner of the secret. It goes into a file, because a command line is visible to all users of the host.
+    user: "7400:7400"
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        umask 077 && cat /etc/coturn/turnserver.conf >/tmp/turnserver.conf
+        echo "static-auth-secret=$$(cat /etc/turn/secret)" >>/tmp/turnserver.conf
+        exec turnserver -c /tmp/turnserver.conf
+    restart: unless-stopped
+    read_only: true
+    tmpfs: [/tmp]
+    cap_drop: [ALL]
+    # The image's program has this capability, and does not start without it.
+    cap_add: [NET_BIND_SERVICE]
+    depends_on:
+      prepare: { condition: service_completed_successfully }
+    ports: ["127.0.0.1:3478:3478/udp", "127.0.0.1:3478:3478/tcp"]
+    networks:
+      default: { ipv4_address: 172.28.74.12 }
+    volumes:
+      - ./turnserver.conf:/etc/coturn/turnserver.conf:ro
+      - *turn-secret
+
   prometheus:
     image: prom/prometheus:v3.5.0
     entrypoint: [prometheus, --config.file=/etc/prometheus/prometheus.yml, --storage.tsdb.path=/prometheus]
@@ -138,7 +173,7 @@ services:
 networks:
   default:
     ipam:
-      # The balancers' addresses are outside the range that Docker assigns from.
+      # The addresses of the balancers and coturn are outside the range that Docker assigns from.
       config: [{ subnet: 172.28.74.0/24, ip_range: 172.28.74.128/25 }]
 
 volumes:

@@ -19,6 +19,7 @@ mod bad_files;
 mod bench;
 mod bench_room;
 mod bootstrap;
+mod calls;
 mod certificates;
 mod chat;
 mod cluster_restore;

@@ -182,6 +182,20 @@ fn a_node_of_level_11_keeps_its_reopened_rooms() {
     assert_two_rounds_open("v11-reopened");
 }
 
+/// Likewise for `calls`. An import would end those that are in progress.
+#[test]
+fn a_node_of_level_11_keeps_its_calls() {
+    let (fixture, mut env) = (unpack("v11-calls", "node"), unstarted_node());
+    env.data_at(&fixture.path().join("data"));
+    env.admin(&["log", "verify", "--deep"]);
+    let mut env = env.with_server_args(&["--set=calls.silence_timeout=1h"]);
+    env.start();
+    let checks = json_lines(&std::fs::read_to_string(fixture.path().join("answers.jsonl")).unwrap());
+    assert_eq!(checks.len(), 4);
+    assert_exports(&env, &fixture.path().join("data.jsonl"));
+    assert_responses(&env, &checks);
+}
+
 fn assert_two_rounds_open(name: &str) {
     let (fixture, mut env) = (unpack(name, "node"), unstarted_node());
     env.data_at(&fixture.path().join("data"));

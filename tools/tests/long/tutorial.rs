@@ -19,6 +19,7 @@ use crate::support::test_node::unconfigured;
 const TUTORIAL_PAGE: &str = include_str!("../../../docs/tutorial.md");
 const BACKEND_API_PAGE: &str = include_str!("../../../docs/backend-api.md");
 const STREAMS_PAGE: &str = include_str!("../../../docs/protocol/streams.md");
+const CALLS_PAGE: &str = include_str!("../../../docs/protocol/calls.md");
 const MEMBERSHIP_PAGE: &str = include_str!("../../../docs/operations/membership.md");
 
 #[test]
@@ -43,6 +44,14 @@ fn the_streams_page_runs_as_written() {
         return;
     }
     run_page(STREAMS_PAGE);
+}
+
+#[test]
+fn the_calls_page_runs_as_written() {
+    if !has_programs(&["curl", "jq"]) {
+        return;
+    }
+    run_page(CALLS_PAGE);
 }
 
 #[test]

@@ -5,7 +5,7 @@ import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { WHOLE_BROWSER } from "./support/browser.ts";
 import { test as base, expect } from "./support/fixtures.ts";
-import { listNotifications, recordNotifications } from "./support/notifications.ts";
+import { connectToWorker, listNotifications, recordNotifications } from "./support/notifications.ts";
 import { saveScreen } from "./support/screen.ts";
 import type { Api } from "./support/server.ts";
 import type { User } from "./support/user.ts";
@@ -291,19 +291,4 @@ async function acceptOffer(user: User): Promise<void> {
   await saveScreen(user.page, "desktop-offer");
   await user.button("Turn on").click();
   await expect(offer).toBeHidden();
-}
-
-/** Returns a function that hands the service worker a decrypted push, by the DevTools protocol. */
-async function connectToWorker(page: Page, origin: string): Promise<(data: string) => Promise<unknown>> {
-  await page.evaluate(() => navigator.serviceWorker.ready);
-  const browser = await page.context().newCDPSession(page);
-  const found = new Promise<string>((resolve) =>
-    browser.on(
-      "ServiceWorker.workerRegistrationUpdated",
-      ({ registrations: [one] }) => one && resolve(one.registrationId),
-    ),
-  );
-  await browser.send("ServiceWorker.enable");
-  const registrationId = await found;
-  return (data) => browser.send("ServiceWorker.deliverPushMessage", { origin, registrationId, data });
 }

@@ -36,6 +36,8 @@ use stored::StoredCall;
 
 /// A device can miss five keep-alives before its call ends.
 const KEEP_ALIVES_PER_SILENCE: u32 = 6;
+/// Several times a browser's video offer, which has about 6 KB.
+const SIGNAL_BYTES_MAX: usize = FIXED_LIMITS.call_signal_bytes;
 
 /// The timeouts of calls.
 #[derive(Clone, Copy, Debug)]
@@ -334,7 +336,7 @@ fn require_seq(seq: SeqId) -> Result<SeqId, RequestError> {
 }
 
 fn check_signal_length(signal: &CallSignal) -> Result<(), RequestError> {
-    let most = FIXED_LIMITS.call_signal_bytes;
+    let most = SIGNAL_BYTES_MAX;
     let too_long = || RequestError::new(Code::TooLong, format!("the signal is too long: at most {most} bytes"));
     (signal.data.len() <= most).then_some(()).ok_or_else(too_long)
 }

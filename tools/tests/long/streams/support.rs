@@ -164,7 +164,7 @@ impl Device {
         std::iter::repeat_with(records).flatten().take(count).map(|record| record.content).collect()
     }
 
-    fn send(&mut self, operation: Operation, body: &impl Message) {
+    pub fn send(&mut self, operation: Operation, body: &impl Message) {
         let mut request = BytesMut::new();
         frame::encode(&mut request, 0, operation.number(), 1, body);
         self.socket.write_all(&request).unwrap();

@@ -24,6 +24,21 @@ export function listNotifications(page: Page): Promise<string[]> {
   });
 }
 
+/** Returns a function that hands the service worker a decrypted push, by the DevTools protocol. */
+export async function connectToWorker(page: Page, origin: string): Promise<(data: string) => Promise<unknown>> {
+  await page.evaluate(() => navigator.serviceWorker.ready);
+  const browser = await page.context().newCDPSession(page);
+  const found = new Promise<string>((resolve) =>
+    browser.on(
+      "ServiceWorker.workerRegistrationUpdated",
+      ({ registrations: [one] }) => one && resolve(one.registrationId),
+    ),
+  );
+  await browser.send("ServiceWorker.enable");
+  const registrationId = await found;
+  return (data) => browser.send("ServiceWorker.deliverPushMessage", { origin, registrationId, data });
+}
+
 /**
  * Runs in every page, so that no test can reach a browser vendor's push service. The subscription is kept in local
  * storage, and there is none unless a test has put an endpoint there.
