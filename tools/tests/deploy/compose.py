@@ -12,6 +12,10 @@ from forwarder import Forwarder
 from machines import TIMEOUT_SECONDS, Machine, Network, commands_of, http_get, run
 
 URLS = ["https://localhost:7401", "https://localhost:8443"]
+# The users whose call gets a relay.
+NAMES = ("caller", "callee")
+# Outside the private ranges. Here it is another address of the simulated host.
+PUBLIC_ADDRESS = "203.0.113.1"
 
 
 class Service:
@@ -20,13 +24,14 @@ class Service:
         assigned = f"172.28.74.{128 + len(self.network.addresses)}"
         self.address = (definition["networks"]["default"] or {}).get("ipv4_address", assigned)
         self.container = Container(self.network, name, self.address, definition["image"])
+        self.container.image["USER"] = definition.get("user", self.container.image["USER"])
         for volume in definition["volumes"]:
             self.mount(volume)
         for path in definition.get("tmpfs", []):
             run("mount", "-t", "tmpfs", "tmpfs", self.container.machine.path(path))
         if definition.get("read_only"):
             self.container.make_read_only()
-        for port in definition.get("ports", []):
+        for port in (port for port in definition.get("ports", []) if port["protocol"] == "tcp"):
             Forwarder(host, port["host_ip"], int(port["published"])).send_to([(self.address, port["target"])])
         self.start()
 
@@ -44,7 +49,8 @@ class Service:
     def start(self) -> None:
         entrypoint, command = self.definition["entrypoint"], self.definition["command"] or []
         command = [argument.replace("$$", "$") for argument in command]
-        self.process = self.container.start(entrypoint, command, self.definition.get("environment", {}))
+        variables = {name: value for name, value in self.definition.get("environment", {}).items() if value is not None}
+        self.process = self.container.start(entrypoint, command, variables)
 
     def stop(self) -> None:
         self.process.terminate()
@@ -59,7 +65,8 @@ class Project:
 
     def __init__(self, network: Network) -> None:
         file = DOCKER_FILES / "compose.yaml"
-        text = run("docker-compose", "-f", file, "--profile", "nginx", "config", "--format", "json")
+        options = ("--env-file", DOCKER_FILES / "calls.env", "--profile", "nginx", "--profile", "calls")
+        text = run("docker-compose", "-f", file, *options, "config", "--format", "json")
         self.definitions: dict[str, Definition] = json.loads(text)["services"]
         self.host = Machine(network, "host", "172.28.74.1")
         self.files = network.work / "volume-configuration/files"
@@ -85,6 +92,7 @@ def check_compose(network: Network) -> None:
     with Browser(project.host, project.files / "ca/ca.pem", URLS) as browser:
         browser.exchange("with all nodes up")
         check_operator_access(project)
+        check_relay(project)
         for node in project.nodes:
             if node is project.nodes[-1]:
                 network.kill(node.process)
@@ -118,3 +126,27 @@ def check_operator_access(project: Project) -> None:
     for url in URLS:
         code = host.shell(f"curl -s -o /dev/null -w '%{{http_code}}' --cacert /etc/skein/ca.pem {url}/metrics")
         assert code in ("403", "404"), f"{url} publishes the metrics"
+
+
+def check_relay(project: Project) -> None:
+    """A credential from the nodes gets a relay, which reaches another relay and a public address, but no node."""
+    host, coturn = project.host, project.start("coturn")
+
+    def call(operation: str, request: object, token: str = "") -> Definition:
+        header = f"-H 'Authorization: Bearer {token}'" if token else ""
+        curl = f"curl -sS --fail-with-body --cacert /etc/skein/ca.pem {header} -d {shlex.quote(json.dumps(request))}"
+        return dict(json.loads(host.shell(f"{curl} {URLS[0]}/v1/{operation}")))
+
+    token, _ = (call("account.register", {"name": name, "password": "turn-demo"})["access_token"] for name in NAMES)
+    conversation = call("conversation.open", {"name": NAMES[1]}, token)["conversation"]
+    [server] = call("call.access", {"conversation": conversation}, token)["ice_servers"]
+    assert "turn:localhost:3478?transport=tcp" in server["urls"]
+    host.network.wait_until("coturn listens", partial(host.succeeds, f": </dev/tcp/{coturn.address}/3478"))
+
+    host.install("turnutils_uclient")
+    client = f"turnutils_uclient -t -c -n 2 -u {server['username']} -w {server['credential']}"
+    assert "Total lost packets 0 " in host.shell(f"{client} -y 127.0.0.1")
+    host.shell(f"ip address add {PUBLIC_ADDRESS}/32 dev eth0")
+    host.network.start("turn-peer", host.in_network("turnutils_peer", "-L", PUBLIC_ADDRESS))
+    assert "Total lost packets" in host.shell(f"{client} -e {PUBLIC_ADDRESS} 127.0.0.1")
+    assert "error 403" in host.shell(f"{client} -e {project.nodes[0].address} 127.0.0.1 || true")

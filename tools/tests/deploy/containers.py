@@ -21,7 +21,7 @@ class Container:
         self.environment: dict[str, str] = {}
         self.image = {"USER": "root", "WORKDIR": "/", "ENTRYPOINT": "[]"}
         if (program := image.split("/")[-1].split(":")[0]) != "skein":
-            self.machine.install("weed" if program == "seaweedfs" else program)
+            self.machine.install({"seaweedfs": "weed", "coturn": "turnserver"}.get(program, program))
             return
         stage = (DOCKER_FILES / "Dockerfile").read_text().replace("\\\n", "").split("\nFROM ")[-1]
         for instruction, arguments in re.findall(r"^([A-Z]+) (.*)$", stage, re.MULTILINE):
