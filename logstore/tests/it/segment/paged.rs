@@ -169,6 +169,8 @@ fn corruption_after_verification_is_found_on_read() {
     let disk = FaultyDisk::new();
     let large = build_large_segment(&disk.handle());
     let lookups = all_lookups(&large);
+    // Repeating every lookup doubles a case's time, so the nightly run's further cases repeat only those that failed.
+    let full_repeats_left = std::cell::Cell::new(100_u32);
     proptest!(cases(6), |(which in 0..PAGED_SECTIONS.len(), at: prop::sample::Index, bit in 0..8_u32)| {
         let segment = open_large_segment(&disk.handle(), &large);
         let (offset, bytes) = section_offset_and_len(&segment, PAGED_SECTIONS[which]);
@@ -182,6 +184,9 @@ fn corruption_after_verification_is_found_on_read() {
             prop_assert_eq!((path, section), (large.info.path(), PAGED_SECTIONS[which]));
             prop_assert!((offset..offset + 4096).contains(&(at as u64)), "{offset} names the page of {at}");
             prop_assert!(lookup.check(&segment).is_ok(), "nothing of it was kept");
+        }
+        if full_repeats_left.replace(full_repeats_left.get().saturating_sub(1)) > 0 {
+            prop_assert!(look_up_all_and_collect_errors(&segment, &large).is_empty());
         }
     });
 }
