@@ -2,8 +2,8 @@
 
 import { computed, signal } from "@preact/signals";
 import { X } from "lucide-preact";
-import { Fragment, type ComponentChildren } from "preact";
-import { useLayoutEffect, useRef } from "preact/hooks";
+import { createContext, type ComponentChildren } from "preact";
+import { useContext, useLayoutEffect, useRef } from "preact/hooks";
 import { t } from "../i18n/index.ts";
 import { IconButton } from "./button.tsx";
 import { Form } from "./form.tsx";
@@ -11,6 +11,7 @@ import { showNear } from "./menu.tsx";
 
 const current = signal<{ key: number; dialog: ComponentChildren }>();
 let dialogsOpened = 0;
+const Urgent = createContext<ComponentChildren>(null);
 
 export const dialogIsOpen = computed(() => current.value !== undefined);
 
@@ -34,8 +35,15 @@ export function confirmAction(label: string, question: string, action: () => Pro
   );
 }
 
-export function DialogHost() {
-  return current.value && <Fragment key={current.value.key}>{current.value.dialog}</Fragment>;
+/** A dialog makes the rest of the page inert, so it repeats `urgent`, which the user must still be able to act on. */
+export function DialogHost({ urgent }: { urgent?: ComponentChildren }) {
+  return (
+    current.value && (
+      <Urgent.Provider key={current.value.key} value={urgent}>
+        {current.value.dialog}
+      </Urgent.Provider>
+    )
+  );
 }
 
 interface DialogProps {
@@ -50,6 +58,7 @@ interface DialogProps {
 
 export function Dialog({ title, focusesField = true, anchor, class: extraClass = "", children }: DialogProps) {
   const element = useRef<HTMLDialogElement>(null);
+  const urgent = useContext(Urgent);
   useLayoutEffect(() => {
     if (anchor) showNear(element.current!, anchor);
     else element.current?.showModal();
@@ -69,6 +78,7 @@ export function Dialog({ title, focusesField = true, anchor, class: extraClass =
         </h2>
         <IconButton icon={X} label={t().close} onClick={closeDialog} />
       </div>
+      {urgent}
       {children}
     </dialog>
   );

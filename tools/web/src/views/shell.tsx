@@ -49,7 +49,7 @@ export function Shell() {
         <Sidebar />
         <OpenConversation />
       </div>
-      <DialogHost />
+      <DialogHost urgent={<Rings />} />
       <MenuHost />
       <ToastHost />
     </main>

@@ -101,7 +101,10 @@ test("calls are refused, missed, declined, replaced and ended from another devic
   await expect(bob.ring("carol")).toContainText("Answering ends your current call.");
   await bob.page.evaluate(axe.source);
   await checkScreen(bob.page, "desktop-second-ring");
-  await bob.button("Decline").click();
+  await bob.button("New chat").click();
+  await checkScreen(bob.page, "desktop-ring-in-dialog");
+  await bob.page.getByRole("dialog").getByRole("button", { name: "Decline" }).click();
+  await bob.page.keyboard.press("Escape");
   await expect(bob.chatRow("carol")).toContainText("Call, declined");
   await startCall(carolApi, "bob");
   await bob.button("Answer").click();
