@@ -13,6 +13,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, ConversationId, SeqId, TimeMs, UserId};
 use parking_lot::Mutex;
+use sequencer::state::WhoMayWrite;
 use sequencer::{Level, NewMarks, Token};
 use skein_test_support::wait_for;
 
@@ -199,8 +200,12 @@ async fn a_call_times_out_if_nobody_answers_or_one_device_falls_silent() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_recall_or_a_block_ends_a_call_and_a_blocked_user_cannot_ring() {
     let line = Line::new().await;
-    let (services, seq) = (&line.world.services, line.connect().await);
+    let (services, seq) = (&line.world.services, line.ring().await);
+    // The leader's sweep pushes the end of a call that it has seen.
+    let pushes = || line.world.sink.hints.lock().iter().filter(|(to, _)| *to == line.ben.connection).count();
+    wait_for("the ring to be repeated", async || pushes() >= 2).await;
     services.removals.recall(line.ann.user, line.chat, seq, id_now()).await.unwrap();
+    line.wait_for_push(line.ben, seq, CallInfo::MISSED).await;
     assert_eq!(line.signal(line.ben, seq, "").await, Err(Code::BadRange));
 
     let seq = line.connect().await;
@@ -209,6 +214,39 @@ async fn a_recall_or_a_block_ends_a_call_and_a_blocked_user_cannot_ring() {
     line.wait_for_push(line.ben, seq, CallInfo::ENDED).await;
     assert_eq!(line.try_ring().await.unwrap_err().code, Code::NotAllowed);
     assert_eq!(services.calls.check_access(line.ann.user, line.chat).await.unwrap_err().code, Code::NotAllowed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_answered_call_is_read_although_the_caller_has_written_since() {
+    let line = Line::new().await;
+    line.world.say(line.ben.user, line.chat, "call me").await;
+    let seq = line.ring().await;
+    line.world.say(line.ann.user, line.chat, "pick up").await;
+    line.world.services.calls.answer(line.ben, line.chat, seq).await.unwrap();
+    assert_eq!(line.unread(line.ben).await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_callee_who_may_not_write_back_gets_credentials_for_that_call_only() {
+    let line = Line::new().await;
+    let services = &line.world.services;
+    services.relations.set_policy(line.ann.user, WhoMayWrite::Friends).await.unwrap();
+    let seq = line.connect().await;
+    assert_eq!(services.calls.check_access(line.ben.user, line.chat).await, Ok(true));
+    line.end(line.ann, seq).await;
+    assert_eq!(services.calls.check_access(line.ben.user, line.chat).await.unwrap_err().code, Code::NotAllowed);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erased_call_ends_without_a_text() {
+    let line = Line::new().await;
+    let (removals, seq) = (&line.world.services.removals, line.connect().await);
+    removals.erase(line.ann.user).await.unwrap();
+    wait_for("the erasure to finish", async || removals.pending_erasures().await == Ok(Vec::new())).await;
+    assert_eq!(line.end(line.ben, seq).await, CallInfo::ENDED);
+    let page = line.world.services.messages.history(line.ben.user, query(line.chat)).await.unwrap();
+    assert!(page.records.iter().all(|record| !record.body.windows(4).any(|word| word == b"Call")), "{page:?}");
+    assert_eq!(line.signal(line.ann, seq, "").await, Err(Code::BadRange));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -267,29 +305,45 @@ impl Provider for Phones {
     }
 }
 
+impl Line {
+    /// Registers Ben's phones, each as (device, provider, token).
+    async fn register(&self, phones: &Arc<Phones>, tokens: &[(&str, &str, &str)]) {
+        let devices = &self.world.services.devices;
+        devices.wake_by(Providers::default().or("mock", phones.clone()));
+        for &(device, provider, token) in tokens {
+            let token = Token { provider: provider.into(), token: token.into() };
+            devices.register(self.ben.user, 0, device.into(), token).await.unwrap();
+        }
+    }
+
+    fn start_pushes(&self, phones: &Arc<Phones>) {
+        for node in &self.world.nodes {
+            let (limits, options) = (Arc::new(Limits::default()), PushOptions { settles: Duration::ZERO });
+            let providers = Providers::default().or("mock", phones.clone());
+            fanout::push::start(node.services.clone(), &node.sequencer, providers, node.tails.clone(), limits, options);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missed_call_is_not_notified_while_the_next_rings() {
+    let (line, phones) = (Line::new().await, Arc::<Phones>::default());
+    line.register(&phones, &[("pixel", "mock", "pixel")]).await;
+    line.end(line.ann, line.ring().await).await;
+    let seq = line.ring().await;
+    line.start_pushes(&phones);
+    phones.expect(&["pixel: ring 3"]).await;
+    line.world.services.calls.answer(line.ben, line.chat, seq).await.unwrap();
+    phones.expect(&["pixel: end", "pixel: Missed call 1"]).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn each_phone_rings_once_unless_muted_and_only_a_missed_call_is_notified() {
     let (line, phones) = (Line::new().await, Arc::<Phones>::default());
     let (services, ben) = (&line.world.services, line.ben.user);
-    let providers = Providers::default().or("mock", phones.clone());
-    services.devices.wake_by(providers.clone());
-    for (device, provider, token) in
-        [("iphone", "mock", "alert"), ("iphone", "mock.voip", "voip"), ("pixel", "mock", "pixel")]
-    {
-        let token = Token { provider: provider.into(), token: token.into() };
-        services.devices.register(ben, 0, device.into(), token).await.unwrap();
-    }
-    for node in &line.world.nodes {
-        let (limits, options) = (Arc::new(Limits::default()), PushOptions { settles: Duration::ZERO });
-        fanout::push::start(
-            node.services.clone(),
-            &node.sequencer,
-            providers.clone(),
-            node.tails.clone(),
-            limits,
-            options,
-        );
-    }
+    line.register(&phones, &[("iphone", "mock", "alert"), ("iphone", "mock.voip", "voip"), ("pixel", "mock", "pixel")])
+        .await;
+    line.start_pushes(&phones);
     let mute = |until| {
         services.conversations.mark(ben, line.chat, NewMarks { muted_until: Some(until), ..NewMarks::default() })
     };

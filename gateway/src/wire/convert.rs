@@ -200,6 +200,16 @@ pub fn conversation(summary: &ConversationSummary) -> proto::Conversation {
     }
 }
 
+/// Encodes a [`conversation`], and keeps the thread and the call of its last message.
+pub(crate) fn encode_conversation(summary: &ConversationSummary) -> BytesMut {
+    const LAST_FIELD_NUMBER: u32 = 15;
+    let mut out = encode(&proto::Conversation { last: None, ..conversation(summary) });
+    if let Some(last) = &summary.last {
+        prost::encoding::message::encode(LAST_FIELD_NUMBER, &threaded_record(last), &mut out);
+    }
+    out
+}
+
 /// Converts a page of group members to its protobuf message.
 pub fn members(page: MembersPage) -> proto::MemberList {
     let mut nicknames = page.nicknames.into_iter().peekable();

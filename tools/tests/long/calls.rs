@@ -108,6 +108,8 @@ fn an_open_call_outlasts_a_restart_and_ends_in_a_copy() {
     let (answered, ringing) = (direct(&group, "reader"), direct(&group, "owner"));
     assert_eq!([ring(&answered), ring(&ringing)], [1, 1]);
     answered.call("reader", "call.answer", json!({"seq_id": 1, "endpoint": "2"}));
+    let list = call(&node.http, &group.key, Some("reader"), "conversation.list", json!({}));
+    assert_eq!(list["conversations"][0]["last"]["extras"]["call"]["state"], 2, "{list}");
     let (backup, export) = (node.path("backup"), node.path("all.jsonl"));
     node.save(&backup);
     node.export("all.jsonl");

@@ -1,7 +1,7 @@
 //! Calls: the signalling between two devices. Their audio and video never pass through the server.
 //!
 //! ```text
-//!   start, answer, end, keep-alive    a command, which the shard's state machine decides    the log
+//!   start, answer, end, keep-alive    a command, which the shard's state machine decides    `change`
 //!   signals, changes of state         a hint from each replica to its subscribers           `relay`
 //!   rings, timeouts                   a job on each replica                                 `sweep`
 //! ```
@@ -12,6 +12,7 @@
 //! - A signal is relayed only after a linearizable read has shown that the call is answered, and that its sender is one
 //!   of the two devices.
 
+mod change;
 mod relay;
 mod stored;
 mod sweep;
@@ -21,11 +22,10 @@ use std::time::Duration;
 
 use logstore::id::{ClientMsgId, ConnectionId, ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::{MemberRow, OpenCalls, StateView};
-use sequencer::{CallChange, ChangeCall, Command, CursorMove, Level, Outcome, Refusal, StartCall};
+use sequencer::{CallChange, Command, Level, Outcome, Refusal, StartCall};
 use skein_model::{CallInfo, FIXED_LIMITS};
 
 use super::conversation::direct::OpenDirectCache;
-use super::conversation::summaries;
 use super::message::send::Sender;
 use super::message::{check_destination_conversation, check_server_built_message};
 use super::rate_limit::{Rate, RateLimiter};
@@ -192,14 +192,16 @@ impl Calls {
         Ok(self.read(by.user, conversation, seq).await?.view(by))
     }
 
-    /// Checks that a user may have credentials for a call in a conversation. Returns whether they may also speak, which
-    /// in a 1:1 they must.
+    /// Checks that a user may have credentials for a call in a conversation. Returns whether they may also speak.
     pub async fn check_access(&self, user: UserId, conversation: ConversationId) -> Result<bool, RequestError> {
         check_destination_conversation(user, conversation).map_or(Ok(()), Err)?;
         let is_group = matches!(parse_conversation_id(conversation)?, ConversationName::Group(_));
         let check = |state: &StateView<'_>| {
             let is_active = state.member(conversation, user).ok_or_else(no_such_conversation).map(MemberRow::is_active);
-            match state.check_may_write(conversation, user) {
+            // A user who may not write back can still answer.
+            let writer =
+                state.conversation(conversation).and_then(|row| row.call()).map_or(user, |call| call.caller.user);
+            match state.check_may_write(conversation, writer) {
                 _ if is_group && !is_active? => Err(not_member_error()),
                 Ok(()) => Ok(true),
                 Err(Refusal::Muted | Refusal::AdminsPost) => Ok(false),
@@ -268,47 +270,6 @@ impl Calls {
             return Ok(call);
         }
         self.change(user, call, CallChange::KeepAlive { user, endpoint, connection }).await
-    }
-
-    /// Proposes a change, and returns the call as it then is. A new state is pushed to its users.
-    async fn change(
-        self: &Arc<Self>,
-        user: UserId,
-        before: StoredCall,
-        change: CallChange,
-    ) -> Result<StoredCall, RequestError> {
-        let CallStatus { conversation, seq, caller, info, .. } = before.status;
-        let command = ChangeCall { conversation, seq, caller, request: self.core.new_request_id(), change };
-        self.core.execute(self.core.shard_of(conversation), Command::ChangeCall(Box::new(command))).await?;
-        let after = match self.read(user, conversation, seq).await {
-            Err(fault) if fault.code == Code::BadRange => before.removed(),
-            after => after?,
-        };
-        if after.status.info.state != info.state {
-            self.announce(after.status);
-        }
-        let is_noticed = matches!(after.status.info.state, CallInfo::ANSWERED | CallInfo::DECLINED);
-        if user != caller && info.state == CallInfo::RINGING && is_noticed {
-            let marked = self.mark_read_if_only_unread(user, conversation, seq).await;
-            marked.unwrap_or_else(|fault| tracing::debug!(%conversation, %fault, "cannot mark a call as read"));
-        }
-        Ok(after)
-    }
-
-    /// A conversation has one read cursor, so this must not pass over an earlier unread message.
-    async fn mark_read_if_only_unread(
-        &self,
-        user: UserId,
-        conversation: ConversationId,
-        seq: SeqId,
-    ) -> Result<(), RequestError> {
-        let summary = self.core.sequencer.across_splits(|| summaries::read_one(&self.core, user, conversation)).await?;
-        let Some(summary) = summary.filter(|summary| summary.unread == 1 && summary.read_seq < seq) else {
-            return Ok(());
-        };
-        let (read, read_ordinal) = (summary.head_seq, summary.head_ordinal);
-        let step = CursorMove { conversation, user, delivered: SeqId(0), read, read_ordinal };
-        self.core.execute(self.core.shard_of(conversation), Command::MoveCursors(vec![step])).await.map(drop)
     }
 
     fn timeouts(&self) -> CallTimeouts {

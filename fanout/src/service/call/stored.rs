@@ -16,7 +16,7 @@ use crate::{Code, RequestError};
 pub(super) struct StoredCall {
     pub status: CallStatus,
     pub open: Option<OpenCall>,
-    /// Whether the two users may still write to each other.
+    /// Whether the call is open, and its caller may still write to the callee.
     pub is_allowed: bool,
 }
 
@@ -32,12 +32,6 @@ impl StoredCall {
         let (callee, _) = open.answer.ok_or_else(|| refuse("signals can be sent only after the call is answered"))?;
         let own = open.device(from.user, from.number).ok_or_else(|| refuse("the call is on another device"))?;
         Ok(if own == callee { open.caller } else { callee })
-    }
-
-    /// This call, after it has ended and its message has been removed.
-    pub fn removed(self) -> StoredCall {
-        let status = CallStatus { info: closed(self.status.info), ring_ms: 0, ..self.status };
-        StoredCall { status, open: None, ..self }
     }
 }
 
@@ -56,7 +50,8 @@ impl Calls {
             _ => return Err(no_such_conversation()),
         }
         let look = |state: &StateView<'_>| {
-            Some((state.conversation(conversation)?.call().copied(), state.check_may_write(conversation, user).is_ok()))
+            let open = state.conversation(conversation)?.call().copied();
+            Some((open, open.is_some_and(|open| state.check_may_write(conversation, open.caller.user).is_ok())))
         };
         let looked = self.core.shard_of(conversation).read_linearizable(look).await?;
         let (open, is_allowed) = looked.ok_or_else(no_such_conversation)?;
@@ -69,6 +64,24 @@ impl Calls {
             None => self.read_ended(conversation, seq).await?,
         };
         Ok(StoredCall { status, open, is_allowed })
+    }
+
+    /// Like `read`, but also knows how a call has ended whose message is gone.
+    pub(super) async fn read_again(&self, before: StoredCall) -> Result<StoredCall, RequestError> {
+        let CallStatus { conversation, seq, caller, .. } = before.status;
+        match self.read(caller, conversation, seq).await {
+            Err(fault) if fault.code == Code::BadRange => {
+                let (mut info, now) = (closed(before.status.info), self.core.shard_of(conversation).now());
+                info.length_ms =
+                    before.open.and_then(|open| open.answer).map_or(0, |(_, at)| now.0.saturating_sub(at.0));
+                Ok(StoredCall {
+                    status: CallStatus { info, ring_ms: 0, ..before.status },
+                    open: None,
+                    is_allowed: false,
+                })
+            }
+            read => read,
+        }
     }
 
     pub(super) fn status_of(&self, conversation: ConversationId, call: &OpenCall) -> CallStatus {

@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use logstore::id::{ConversationId, SeqId, TimeMs};
+use logstore::id::{ConversationId, SeqId, ShardId};
 use sequencer::state::{OpenCall, StateView};
 use sequencer::{CallChange, Shard};
 use tokio::task::JoinHandle;
@@ -20,13 +20,11 @@ use crate::service::ITEMS_PER_READ;
 const SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 const SWEEPS_PER_RING: u64 = 2;
 
-/// A call, and its [`OpenCall::heard_at`]. Any progress of the call changes this key.
-type Progress = (ConversationId, SeqId, Option<TimeMs>);
-
 /// An open call of a shard that this node leads.
-#[derive(Default)]
 struct LedCall {
-    /// How long it has made no progress.
+    shard: ShardId,
+    call: StoredCall,
+    /// How long its [`OpenCall::heard_at`] has not changed.
     unchanged_for: Duration,
     /// The latest attempt to end it. It has its own task, so that a slow shard delays no other.
     ending: Option<JoinHandle<()>>,
@@ -36,7 +34,7 @@ struct LedCall {
 pub(super) async fn ring_and_time_out(calls: Weak<Calls>) {
     let mut ticks = tokio::time::interval(SWEEP_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut led = HashMap::<Progress, LedCall>::new();
+    let mut led = HashMap::<(ConversationId, SeqId), LedCall>::new();
     for sweep in 0u64.. {
         ticks.tick().await;
         let Some(calls) = calls.upgrade() else { return };
@@ -47,11 +45,12 @@ pub(super) async fn ring_and_time_out(calls: Weak<Calls>) {
                     calls.repeat_ring(&shard, conversation, &call);
                 }
                 if shard.leads() {
-                    let key = (conversation, call.seq, call.heard_at());
-                    led.insert(key, calls.watch(conversation, call, before.remove(&key).unwrap_or_default()));
+                    let key = (conversation, call.seq);
+                    led.insert(key, calls.watch(shard.id(), conversation, call, before.remove(&key)));
                 }
             }
         }
+        before.into_values().for_each(|gone| calls.announce_end(gone));
         metrics::gauge!("skein_calls_open").set(led.len() as f64);
     }
 }
@@ -77,22 +76,37 @@ impl Calls {
         }
     }
 
-    /// Counts one sweep without progress, and starts to end the call if it has timed out.
-    fn watch(self: &Arc<Self>, conversation: ConversationId, call: OpenCall, mut led: LedCall) -> LedCall {
-        let status = self.status_of(conversation, &call);
-        let is_due = match call.answer {
-            None => status.ring_ms == 0 || led.unchanged_for >= self.timeouts().ring,
-            Some(_) => led.unchanged_for >= self.timeouts().silence,
+    /// Counts one sweep, and starts to end the call if it has timed out.
+    fn watch(self: &Arc<Self>, shard: ShardId, id: ConversationId, open: OpenCall, known: Option<LedCall>) -> LedCall {
+        let call = StoredCall { status: self.status_of(id, &open), open: Some(open), is_allowed: true };
+        let known = known.filter(|known| known.call.open.map(|before| before.heard_at()) == Some(open.heard_at()));
+        let (unchanged_for, mut ending) =
+            known.map_or((Duration::ZERO, None), |known| (known.unchanged_for + SWEEP_INTERVAL, known.ending));
+        let is_due = match open.answer {
+            None => call.status.ring_ms == 0 || unchanged_for >= self.timeouts().ring,
+            Some(_) => unchanged_for >= self.timeouts().silence,
         };
-        if is_due && led.ending.as_ref().is_none_or(JoinHandle::is_finished) {
-            let (calls, stored) = (Arc::clone(self), StoredCall { status, open: Some(call), is_allowed: true });
-            led.ending = Some(tokio::spawn(async move {
-                let time_out = CallChange::TimeOut { heard_at: call.heard_at() };
-                if let Err(fault) = calls.change(status.caller, stored, time_out).await {
-                    tracing::debug!(%conversation, %fault, "cannot end a call that has timed out; will retry");
+        if is_due && ending.as_ref().is_none_or(JoinHandle::is_finished) {
+            let (calls, time_out) = (Arc::clone(self), CallChange::TimeOut { heard_at: open.heard_at() });
+            ending = Some(tokio::spawn(async move {
+                if let Err(fault) = calls.change(open.caller.user, call, time_out).await {
+                    tracing::debug!(conversation = %id, %fault, "cannot end a call that has timed out; will retry");
                 }
             }));
         }
-        LedCall { unchanged_for: led.unchanged_for + SWEEP_INTERVAL, ..led }
+        LedCall { shard, call, unchanged_for, ending }
+    }
+
+    /// Nobody else pushes the end of a call that was recalled, or whose node failed just after ending it.
+    fn announce_end(self: &Arc<Self>, LedCall { shard, call, .. }: LedCall) {
+        if !self.core.shard(shard).leads() {
+            return;
+        }
+        let calls = Arc::clone(self);
+        tokio::spawn(async move {
+            if let Some(ended) = calls.read_again(call).await.ok().filter(|call| call.open.is_none()) {
+                calls.announce(ended.status);
+            }
+        });
     }
 }

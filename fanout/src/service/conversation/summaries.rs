@@ -26,7 +26,7 @@ use crate::service::ServiceContext;
 use crate::service::message::apply_edits_to_history_page;
 
 /// Reads one summary. Returns `None` if the user has no member row in the conversation.
-pub(in crate::service) async fn read_one(
+pub(super) async fn read_one(
     core: &Arc<ServiceContext>,
     user: UserId,
     id: ConversationId,

@@ -22,7 +22,7 @@ use crate::read::blocks::BlockedUsers;
 use crate::read::changes::ChangeSet;
 use crate::read::streams::completed_message;
 use crate::service::Services;
-use crate::{Code, Extras, Limits, RequestError};
+use crate::{CallInfo, Code, Extras, Limits, RequestError};
 
 /// How long a push provider keeps an undelivered notification. A phone that was off for a week still gets it.
 pub(super) const NOTIFICATION_TTL_SECS: u32 = 7 * 24 * 3600;
@@ -31,6 +31,8 @@ const IDLE_DETECTION_SLACK_MS: u64 = 10_000;
 /// A pending push notification can cover many messages. At most this many of the newest ones are searched for a message
 /// to display in the notification.
 const SEARCHED_MESSAGES_MAX: u64 = 32;
+/// How often the notification of a missed call looks whether the next call still rings.
+const RING_RECHECK_MS: u64 = 1000;
 
 /// Decides whether and how to send each pending push notification. Holds the services that this requires.
 pub(super) struct PushDecider {
@@ -59,6 +61,7 @@ struct ConversationView {
     now: TimeMs,
     group: Option<String>,
     in_large_group: bool,
+    is_ringing: bool,
 }
 
 /// The message that a notification is about.
@@ -95,6 +98,10 @@ impl PushDecider {
             Ok(message) => message,
             Err(why) => return Ok(PushDecision::Leave(why)),
         };
+        // Where a ring is an alert, the notification of an earlier missed call would replace it.
+        if seen.is_ringing && CallInfo::of(message.record.head.kind, &message.record.body).is_some() {
+            return Ok(PushDecision::Wait(RING_RECHECK_MS));
+        }
         let presence = self.there.presence(call.place.0).await;
         let now = self.clock.now();
         let moment = PushRecipientState {
@@ -268,6 +275,7 @@ impl ConversationView {
             now: state.time(),
             group: group.map(|group| group.name.clone()),
             in_large_group: group.is_some_and(|group| u64::from(group.member_count) > large),
+            is_ringing: state.conversation(conversation)?.call().is_some_and(|call| call.answer.is_none()),
         })
     }
 

@@ -18,6 +18,8 @@ use crate::wire::{convert, proto};
 
 /// Default number of conversations per page: a screen or two.
 const DEFAULT_CONVERSATIONS_PER_PAGE: usize = 50;
+/// The field number of `ConversationList.conversations`.
+const CONVERSATIONS_FIELD_NUMBER: u32 = 1;
 
 pub(super) async fn open_direct(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::OpenDirect = parse(body)?;
@@ -27,7 +29,7 @@ pub(super) async fn open_direct(core: &LocalCore, caller: Caller, body: Bytes) -
         // A caller who may send messages but not read the history must not see the conversation's last record.
         summary.last = None;
     }
-    Ok(encode(&convert::conversation(&summary)))
+    Ok(convert::encode_conversation(&summary))
 }
 
 async fn resolve_other_user(core: &LocalCore, request: proto::OpenDirect) -> Result<UserId, RequestError> {
@@ -51,11 +53,19 @@ pub(super) async fn list(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
     let limit = page_size(request.limit, DEFAULT_CONVERSATIONS_PER_PAGE, core.limits().list_conversations);
     let conversations = &core.services().conversations;
     let page = conversations.list(caller.user, limit, &request.after, request.with_left).await?;
-    Ok(encode(&proto::ConversationList {
-        conversations: page.items.iter().map(convert::conversation).collect(),
+    let mut out = encode(&proto::ConversationList {
+        conversations: Vec::new(),
         next_after: page.next_after.unwrap_or_default().into(),
         missing_slots: missing_slots(core.sequencer().shard_table(), &page.missing),
-    }))
+    });
+    for item in &page.items {
+        prost::encoding::bytes::encode(
+            CONVERSATIONS_FIELD_NUMBER,
+            &convert::encode_conversation(item).freeze(),
+            &mut out,
+        );
+    }
+    Ok(out)
 }
 
 /// Includes the ancestors of each shard, because a client may have stored a conversation's slot before a split.

@@ -35,7 +35,7 @@ impl CallAccessSigner {
     /// Reads the secrets. The error names the configuration key.
     pub fn open(config: &CallsConfig) -> Result<CallAccessSigner, String> {
         let read = |key: &str, file: &std::path::Path| {
-            let secret = (!file.as_os_str().is_empty()).then(|| read_secret(file)).transpose();
+            let secret = (!file.as_os_str().is_empty()).then(|| read_secret(file).and_then(check_is_bare)).transpose();
             secret.map_err(|why| format!("key \"calls.{key}\": {}: {why}", file.display()))
         };
         Ok(CallAccessSigner {
@@ -96,5 +96,38 @@ impl CallAccessSigner {
 
     fn expiry_seconds(&self, now: TimeMs) -> u64 {
         now.0.div_ceil(1000) + self.config.credential_lifetime.0.as_secs()
+    }
+}
+
+/// Neither server is ever asked, so a file with more than the secret would only show as calls that do not connect.
+fn check_is_bare(secret: Secret) -> Result<Secret, String> {
+    let text = secret.reveal();
+    let is_more = text.contains(char::is_whitespace) || text.starts_with(['"', '\'', '#']) || text.contains("secret=");
+    if is_more {
+        return Err("must contain only the secret: one word, without quotes, a comment or the name of a setting".into());
+    }
+    Ok(secret)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn a_secret_file_has_the_secret_and_nothing_else() {
+        let credential = |text: &str| {
+            let mut file = tempfile::NamedTempFile::new().unwrap();
+            file.write_all(text.as_bytes()).unwrap();
+            let config = CallsConfig { turn_secret_file: file.path().into(), ..CallsConfig::default() };
+            CallAccessSigner::open(&config)
+                .map(|signer| signer.for_direct(UserId(7), TimeMs(1000)).ice_servers.remove(0))
+        };
+        assert_eq!(credential("aHVzaA==").unwrap().username, "601:7");
+        assert_eq!(credential("\u{feff}aHVzaA==\r\n"), credential("aHVzaA=="));
+        for text in ["new\nold", "# coturn\nhush", "\"hush\"", "static-auth-secret=hush", "APIkey: hush"] {
+            assert!(credential(text).unwrap_err().contains("calls.turn_secret_file"), "{text}");
+        }
     }
 }
