@@ -58,6 +58,11 @@ pub(super) const ENUMS: &[NamedEnum] = &[
         values: EnumValues::From(1, &["Open", "Finished", "Interrupted"]),
     },
     NamedEnum {
+        name: "CallState",
+        fields: &["CallInfo.state", "Call.state"],
+        values: EnumValues::From(1, &["Ringing", "Answered", "Missed", "Declined", "Ended"]),
+    },
+    NamedEnum {
         name: "SignalEvent",
         fields: &["Signal.news"],
         values: EnumValues::From(1, &[
