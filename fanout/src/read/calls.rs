@@ -7,7 +7,7 @@ use sequencer::Record;
 use sequencer::state::Upkeep;
 use skein_model::CallInfo;
 
-/// What an open call's message says if the call is over, and nothing else is known.
+/// The final state of an open call whose end was not recorded.
 pub(crate) fn closed(info: CallInfo) -> CallInfo {
     match info.state {
         CallInfo::RINGING => CallInfo::new(CallInfo::MISSED, info.video, 0),

@@ -198,12 +198,13 @@ impl Services {
         let media = Arc::new(Media::new(Arc::clone(&core)));
         let messages = Messages::new(Arc::clone(&core), Arc::clone(&opens), Arc::clone(&media));
         let removals = || Removals::new(Arc::clone(&core), Arc::clone(&media), Arc::clone(&messages.sender));
+        let receipts = Receipts::start(Arc::clone(&core));
         Services {
             accounts: Accounts::new(Arc::clone(&core), hashing_bytes),
             audit: Audit::new(Arc::clone(&core)),
             backend: Backend::start(Arc::clone(&core)),
             bots: Bots::new(Arc::clone(&core)),
-            calls: Calls::new(Arc::clone(&core), Arc::clone(&messages.sender), Arc::clone(&opens)),
+            calls: Calls::new(Arc::clone(&messages.sender), Arc::clone(&opens), receipts.handle(), removals()),
             conversations: Conversations::new(Arc::clone(&core), opens),
             devices: Devices::new(Arc::clone(&core)),
             groups: Groups::new(Arc::clone(&core)),
@@ -214,7 +215,7 @@ impl Services {
             imports: Imports::new(Arc::clone(&core), Arc::clone(&media)),
             media,
             search: Search::new(Arc::clone(&core)),
-            receipts: Receipts::start(core),
+            receipts,
         }
     }
 

@@ -194,7 +194,7 @@ async fn a_call_times_out_if_nobody_answers_or_one_device_falls_silent() {
     let line = Line::on(World::new().await, CallTimeouts { ring: 3600 * second, silence: second }).await;
     let seq = line.connect().await;
     wait_for("the call to end", async || line.signal(line.ann, seq, "").await == Ok(CallInfo::ENDED)).await;
-    assert_eq!(line.texts().await, ["Call"], "Ben was last heard when he answered");
+    assert_eq!(line.texts().await, ["Call"], "the length leaves the silence out");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -264,24 +264,34 @@ async fn rings_and_signals_are_limited() {
 
 /// A provider with VoIP tokens. It records each request as "token: what", and is unavailable for the first ring.
 #[derive(Default)]
-struct Phones(Mutex<Vec<String>>, std::sync::atomic::AtomicBool);
+struct Phones {
+    requests: Mutex<Vec<String>>,
+    has_failed: std::sync::atomic::AtomicBool,
+    shows_badge: bool,
+}
 
 impl Phones {
     fn record(&self, notice: &Notification, what: &str) -> BoxFuture<'_, AttemptResult> {
-        self.0.lock().push(format!("{}: {what}", notice.target.token));
+        self.requests.lock().push(format!("{}: {what}", notice.target.token));
         std::future::ready(Pushed::Accepted.into()).boxed()
     }
 
     async fn expect(&self, requests: &[&str]) {
-        wait_for(format!("{requests:?}"), async || self.0.lock().len() >= requests.len()).await;
-        let made = std::mem::take(&mut *self.0.lock());
+        wait_for(format!("{requests:?}"), async || self.requests.lock().len() >= requests.len()).await;
+        let made = std::mem::take(&mut *self.requests.lock());
         assert_eq!(BTreeSet::from_iter(made.iter().map(String::as_str)), BTreeSet::from_iter(requests.iter().copied()));
     }
 }
 
 impl Provider for Phones {
     fn push<'a>(&'a self, notice: &'a Notification) -> BoxFuture<'a, Pushed> {
-        self.record(notice, &format!("{} {}", notice.body, notice.seq)).map(|attempt| attempt.outcome).boxed()
+        let is_badge = notice.body.is_empty();
+        let what = if is_badge { format!("badge {}", notice.badge) } else { format!("{} {}", notice.body, notice.seq) };
+        self.record(notice, &what).map(|attempt| attempt.outcome).boxed()
+    }
+
+    fn changes_badge(&self) -> bool {
+        self.shows_badge
     }
 
     fn has_voip(&self) -> bool {
@@ -290,7 +300,7 @@ impl Provider for Phones {
 
     fn ring<'a>(&'a self, notice: &'a Notification, _: Ring) -> BoxFuture<'a, AttemptResult> {
         assert!((1..=3600).contains(&notice.keep_secs) && notice.title == "ann", "{notice:?}");
-        if !self.1.swap(true, std::sync::atomic::Ordering::SeqCst) {
+        if !self.has_failed.swap(true, std::sync::atomic::Ordering::SeqCst) {
             return std::future::ready(Pushed::Later { after: Duration::ZERO }.into()).boxed();
         }
         self.record(notice, &format!("ring {}", notice.seq))
@@ -316,9 +326,9 @@ impl Line {
         }
     }
 
-    fn start_pushes(&self, phones: &Arc<Phones>) {
+    fn start_pushes(&self, phones: &Arc<Phones>, settles: Duration) {
         for node in &self.world.nodes {
-            let (limits, options) = (Arc::new(Limits::default()), PushOptions { settles: Duration::ZERO });
+            let (limits, options) = (Arc::new(Limits::default()), PushOptions { settles });
             let providers = Providers::default().or("mock", phones.clone());
             fanout::push::start(node.services.clone(), &node.sequencer, providers, node.tails.clone(), limits, options);
         }
@@ -331,10 +341,33 @@ async fn a_missed_call_is_not_notified_while_the_next_rings() {
     line.register(&phones, &[("pixel", "mock", "pixel")]).await;
     line.end(line.ann, line.ring().await).await;
     let seq = line.ring().await;
-    line.start_pushes(&phones);
+    line.start_pushes(&phones, Duration::ZERO);
     phones.expect(&["pixel: ring 3"]).await;
     line.world.services.calls.answer(line.ben, line.chat, seq).await.unwrap();
     phones.expect(&["pixel: end", "pixel: Missed call 1"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_ends_the_ring_of_an_answered_call_and_rings_without_waiting_for_presence() {
+    let (line, phones) = (Line::new().await, Arc::<Phones>::default());
+    line.register(&phones, &[("pixel", "mock", "pixel")]).await;
+    let seq = line.connect().await;
+    line.start_pushes(&phones, Duration::from_secs(3600));
+    phones.expect(&["pixel: end"]).await;
+    line.end(line.ann, seq).await;
+    line.ring().await;
+    phones.expect(&["pixel: ring 4"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_badge_of_a_ring_is_cleared_when_another_device_answers() {
+    let (line, phones) = (Line::new().await, Arc::new(Phones { shows_badge: true, ..Phones::default() }));
+    line.register(&phones, &[("ipad", "mock", "ipad")]).await;
+    line.start_pushes(&phones, Duration::ZERO);
+    let seq = line.ring().await;
+    phones.expect(&["ipad: ring 1"]).await;
+    line.world.services.calls.answer(line.ben, line.chat, seq).await.unwrap();
+    phones.expect(&["ipad: end", "ipad: badge 0"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -343,7 +376,7 @@ async fn each_phone_rings_once_unless_muted_and_only_a_missed_call_is_notified()
     let (services, ben) = (&line.world.services, line.ben.user);
     line.register(&phones, &[("iphone", "mock", "alert"), ("iphone", "mock.voip", "voip"), ("pixel", "mock", "pixel")])
         .await;
-    line.start_pushes(&phones);
+    line.start_pushes(&phones, Duration::ZERO);
     let mute = |until| {
         services.conversations.mark(ben, line.chat, NewMarks { muted_until: Some(until), ..NewMarks::default() })
     };

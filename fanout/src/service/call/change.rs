@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use logstore::BodyPlace;
 use logstore::id::{ConversationId, SeqId, UserId};
-use sequencer::{CallChange, ChangeCall, Command, CursorMove, Recall, Record};
+use sequencer::{CallChange, ChangeCall, Command, Record};
 use skein_model::CallInfo;
 
 use super::Calls;
@@ -28,24 +28,15 @@ impl Calls {
     ) -> Result<StoredCall, RequestError> {
         let CallStatus { conversation, seq, caller, info, .. } = before.status;
         let (shard, request) = (self.core.shard_of(conversation), self.core.new_request_id());
-        let message = shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop().map(|record| record.head);
-        let command = match message.filter(|head| head.body == BodyPlace::Removed && !head.has_expired(shard.now())) {
-            Some(erased) => {
-                let (actor, sender, ordinal) = (caller, caller, erased.ordinal);
-                Command::Recall(Recall {
-                    conversation,
-                    actor,
-                    request,
-                    checked_upto: 0,
-                    seq,
-                    ordinal,
-                    sender,
-                    by_operator: true,
-                })
-            }
-            None => Command::ChangeCall(Box::new(ChangeCall { conversation, seq, caller, request, change })),
-        };
-        self.core.execute(shard, command).await?;
+        let message = shard.history(conversation, seq, seq, 1, usize::MAX).await?.pop();
+        let is_erased =
+            |Record { head, .. }: &Record| head.body == BodyPlace::Removed && !head.has_expired(shard.now());
+        if let Some(erased) = message.filter(is_erased) {
+            self.removals.recall_record(&erased, (caller, request), true).await?;
+        } else {
+            let change = ChangeCall { conversation, seq, caller, request, change };
+            self.core.execute(shard, Command::ChangeCall(Box::new(change))).await?;
+        }
         let after = self.read_again(before).await?;
         if after.status.info.state != info.state {
             self.announce(after.status);
@@ -75,10 +66,9 @@ impl Calls {
         let is_unread = |Record { head, .. }: &Record| {
             head.kind.is_countable() && head.sender != user && head.body != BodyPlace::Removed
         };
-        let Some(call) = records.pop().filter(|call| call.head.seq == seq && !records.iter().any(is_unread)) else {
+        if records.pop().is_none_or(|call| call.head.seq != seq) || records.iter().any(is_unread) {
             return Ok(());
-        };
-        let step = CursorMove { conversation, user, delivered: SeqId(0), read: seq, read_ordinal: call.head.ordinal };
-        self.core.execute(shard, Command::MoveCursors(vec![step])).await.map(drop)
+        }
+        self.receipts.read(user, &[(conversation, seq)]).await.pop().map_or(Ok(()), |(_, fault)| Err(fault))
     }
 }

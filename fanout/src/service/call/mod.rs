@@ -29,7 +29,9 @@ use super::conversation::direct::OpenDirectCache;
 use super::message::send::Sender;
 use super::message::{check_destination_conversation, check_server_built_message};
 use super::rate_limit::{Rate, RateLimiter};
-use super::{Outgoing, ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
+use super::{
+    Outgoing, Receipts, Removals, ServiceContext, no_such_conversation, not_member_error, parse_conversation_id,
+};
 use crate::tail::{CallSignal, CallStatus, Tails};
 use crate::{Code, RequestError};
 use stored::StoredCall;
@@ -81,16 +83,24 @@ pub struct Calls {
     core: Arc<ServiceContext>,
     sender: Arc<Sender>,
     opens: Arc<OpenDirectCache>,
+    receipts: Receipts,
+    removals: Removals,
     rings: RateLimiter,
     signals: RateLimiter,
     started: OnceLock<(CallTimeouts, Weak<Tails>)>,
 }
 
 impl Calls {
-    pub(super) fn new(core: Arc<ServiceContext>, sender: Arc<Sender>, opens: Arc<OpenDirectCache>) -> Arc<Calls> {
+    pub(super) fn new(
+        sender: Arc<Sender>,
+        opens: Arc<OpenDirectCache>,
+        receipts: Receipts,
+        removals: Removals,
+    ) -> Arc<Calls> {
+        let core = Arc::clone(removals.core());
         let limiter = |rate| RateLimiter::new(rate, &core.limits, &core.sequencer, &core.clock);
         let (rings, signals) = (limiter(Rate::UserRings), limiter(Rate::UserCallSignals));
-        Arc::new(Calls { core, sender, opens, rings, signals, started: OnceLock::new() })
+        Arc::new(Calls { core, sender, opens, receipts, removals, rings, signals, started: OnceLock::new() })
     }
 
     /// Makes this node push calls to its subscribers, and end the calls that time out. Only the first call has an effect.
@@ -272,7 +282,7 @@ impl Calls {
         self.change(user, call, CallChange::KeepAlive { user, endpoint, connection }).await
     }
 
-    fn timeouts(&self) -> CallTimeouts {
+    pub(super) fn timeouts(&self) -> CallTimeouts {
         self.started.get().map(|(timeouts, _)| *timeouts).unwrap_or_default()
     }
 

@@ -130,6 +130,11 @@ impl Receipts {
         Receipts { inner }
     }
 
+    /// Another handle to this service.
+    pub(in crate::service) fn handle(&self) -> Receipts {
+        Receipts { inner: Arc::clone(&self.inner) }
+    }
+
     pub(in crate::service) fn find_devices_in(&self, tails: Arc<Tails>) {
         let _ = self.inner.tails.set(tails);
     }

@@ -2,7 +2,7 @@
 //!
 //! Invariants:
 //!
-//! - A new leader sends no notification until the gateways have had time to report who is connected.
+//! - A new leader sends nothing but rings until the gateways have had time to report who is connected.
 //! - The worker reads more of the log only while its notification queue has room.
 //! - Mentions of everyone in large groups have their own queue, and on each node use only a share of the requests to a
 //!   provider. Their next page of members is read only when that queue has room and nothing in it is due.
@@ -184,11 +184,15 @@ async fn run_while_leader(shard: Arc<Shard>, pushes: Arc<PushContext>, options: 
     while !shard.is_stopped() {
         if shard.leads() && has_push_follower(&shard) {
             // Wait until the gateways have had time to report who is connected, or until the shard stops.
-            let _: Option<()> = shard.wait_for(options.settles, |_| None).await;
+            let mut rings = Rings::new(&pushes, &shard);
+            tokio::select! {
+                _ = shard.wait_for(options.settles, |_| None::<()>) => {}
+                () = rings.run_ahead() => {}
+            }
             // Open the log reader only after waiting, because the previous leader may have advanced the stored log
             // position during the wait.
-            if let Some(reader) = LogReader::open(&shard, PUSH_FOLLOWER_NAME, pushes.oldest_notifiable_time())
-                && let Err(fault) = LeaderPushWorker::new(&shard, &pushes, reader).run().await
+            if let Some(reader) = pushes.open_reader(&shard)
+                && let Err(fault) = LeaderPushWorker::new(&shard, &pushes, reader, rings).run().await
             {
                 tracing::warn!(
                     shard = shard.id().0,
@@ -227,7 +231,7 @@ struct LeaderPushWorker<'a> {
 }
 
 impl<'a> LeaderPushWorker<'a> {
-    fn new(shard: &'a Arc<Shard>, pushes: &'a Arc<PushContext>, reader: LogReader) -> LeaderPushWorker<'a> {
+    fn new(shard: &'a Arc<Shard>, pushes: &'a Arc<PushContext>, reader: LogReader, rings: Rings<'a>) -> Self {
         let read = reader.begins_after();
         let in_flight_max = pushes.decider.sequencer.shard_scale().apply(CONCURRENT_PUSHES_MAX);
         let (ordinary, bulk) = (Lane::new(in_flight_max), Lane::new(pushes.bulk_max));
@@ -243,7 +247,7 @@ impl<'a> LeaderPushWorker<'a> {
             page,
             woken,
             recalls: Recalls::default(),
-            rings: Rings::default(),
+            rings,
         }
     }
 
@@ -310,7 +314,7 @@ impl<'a> LeaderPushWorker<'a> {
         if self.pushes.retractions.is_some() {
             self.recalls.add_from(&stretch.records);
         }
-        self.rings.add_from(self.pushes, self.shard, &stretch.records);
+        self.rings.add_from(&stretch.records);
         let found = audience::pending_pushes(self.shard, stretch.records, since, limits.push_group_members).await?;
         let now = self.now();
         found.calls.into_iter().for_each(|call| self.ordinary.queue.add(call, now));
@@ -390,6 +394,11 @@ impl Drop for LeaderPushWorker<'_> {
 impl PushContext {
     pub(crate) fn now(&self) -> TimeMs {
         self.decider.clock.now()
+    }
+
+    /// Opens a reader at the stored position of a shard's push worker.
+    pub(super) fn open_reader(&self, shard: &Arc<Shard>) -> Option<LogReader> {
+        LogReader::open(shard, PUSH_FOLLOWER_NAME, self.oldest_notifiable_time())
     }
 
     /// Messages older than this time cause no notification.
