@@ -177,6 +177,13 @@ pub fn record(record: &Record) -> proto::Record {
 /// Converts one item of a user's conversation list to its protobuf message.
 pub fn conversation(summary: &ConversationSummary) -> proto::Conversation {
     proto::Conversation {
+        last: summary.last.as_deref().map(record).map(Box::new),
+        ..conversation_without_last(summary)
+    }
+}
+
+fn conversation_without_last(summary: &ConversationSummary) -> proto::Conversation {
+    proto::Conversation {
         conversation: id_bytes(summary.conversation.0),
         head_seq: summary.head_seq.0,
         head_ordinal: summary.head_ordinal.0,
@@ -191,7 +198,7 @@ pub fn conversation(summary: &ConversationSummary) -> proto::Conversation {
         member_count: summary.member_count,
         as_of: summary.as_of.0,
         slot: slot(summary.shard),
-        last: summary.last.as_deref().map(record).map(Box::new),
+        last: None,
         mentions: summary.mentions,
         marks: (summary.marks != Marks::default()).then(|| marks_to_wire(summary.marks)),
         hidden: summary.hidden.iter().map(|seq| seq.0).collect(),
@@ -203,7 +210,7 @@ pub fn conversation(summary: &ConversationSummary) -> proto::Conversation {
 /// Encodes a [`conversation`], and keeps the thread and the call of its last message.
 pub(crate) fn encode_conversation(summary: &ConversationSummary) -> BytesMut {
     const LAST_FIELD_NUMBER: u32 = 15;
-    let mut out = encode(&proto::Conversation { last: None, ..conversation(summary) });
+    let mut out = encode(&conversation_without_last(summary));
     if let Some(last) = &summary.last {
         prost::encoding::message::encode(LAST_FIELD_NUMBER, &threaded_record(last), &mut out);
     }
