@@ -15,8 +15,10 @@ export class Calls {
   /** The incoming calls, oldest first. */
   readonly ringing = signal<Call[]>([]);
   readonly active = signal<ActiveCall>();
-  /** Set while a call is being started or answered. */
+  /** Set while the server is asked to start or answer a call. */
   readonly isJoining = signal(false);
+  /** Counts the user's attempts to join, because the browser's prompt for the microphone may stay unanswered. */
+  private attempts = 0;
 
   constructor(private readonly session: Session) {
     const listRinging = () => {
@@ -40,14 +42,16 @@ export class Calls {
   private async join(video: boolean, enter: () => Promise<Call>): Promise<void> {
     if (this.isJoining.value) return;
     if (this.session.status.state === "offline") throw new UserError(t().unreachable);
+    const attempt = ++this.attempts;
+    const stream = await openDevices(video);
+    const release = () => stream.getTracks().forEach((track) => track.stop());
+    if (attempt !== this.attempts) return release();
     this.isJoining.value = true;
-    let stream: MediaStream | undefined;
     try {
-      stream = await openDevices(video);
       if (video && stream.getVideoTracks().length === 0) showToast(t().continuesWithoutCamera);
       this.activate(new ActiveCall(await enter(), stream, reportFailure));
     } catch (error) {
-      for (const track of stream?.getTracks() ?? []) track.stop();
+      release();
       throw error;
     } finally {
       this.isJoining.value = false;

@@ -7,7 +7,7 @@ interface Seen {
   connections: RTCPeerConnection[];
   tracks: MediaStreamTrack[];
   tones: AudioContext[];
-  /** The name of the error with which opening a kind of device fails. */
+  /** The name of the error with which opening a kind of device fails, or "unanswered" for a prompt that stays open. */
   broken: { audio?: string; video?: string };
 }
 
@@ -100,6 +100,7 @@ function watchMedia(): void {
     const open = navigator.mediaDevices[method].bind(navigator.mediaDevices);
     navigator.mediaDevices[method] = async ({ audio, video }: MediaStreamConstraints = {}) => {
       const error = (audio && seen.broken.audio) || (video && seen.broken.video);
+      if (error === "unanswered") await new Promise(() => {});
       if (error) throw new DOMException("the test has broken this device", error);
       const unprocessed = { echoCancellation: false, noiseSuppression: false, autoGainControl: false };
       const stream = await open({

@@ -86,6 +86,9 @@ test("calls are refused, missed, declined, replaced and ended from another devic
 
   await alice.breakDevices({});
   await alice.button("Audio call").click();
+  await bob.breakDevices({ audio: "unanswered" });
+  await bob.button("Answer").click();
+  await bob.breakDevices({});
   await bob.button("Answer").click();
   await alice.receives("audioPackets");
   // The server drops the signal of the camera, so it must be repeated to the new connection.

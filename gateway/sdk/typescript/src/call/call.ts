@@ -1,4 +1,4 @@
-// What an app sees of calls: their signalling. `skein-client/webrtc` adds the audio and video.
+// The public types for the signalling of calls. `skein-client/webrtc` adds the audio and video.
 
 import type * as proto from "../generated/client_pb.js";
 
@@ -60,7 +60,7 @@ export interface CallState {
 /** The argument of each event. */
 export interface CallEvents {
   change: CallState;
-  /** What the other device has passed to `signal`. It repeats its signals until there is a listener. */
+  /** The data that the other device passed to `signal`. It repeats its signals until there is a listener. */
   signal: string;
 }
 

@@ -100,7 +100,8 @@ export class FollowedCall implements Call {
       const error = toSkeinError(cause, "disconnected");
       if (error.temporary) this.#unsentEnd = { force };
       this.check();
-      throw error;
+      // A call whose message was removed is over already.
+      if (error.code !== "bad_range") throw error;
     }
   }
 
