@@ -11,7 +11,8 @@ const PROVIDED = /(Options|Query|^NewMessage|^Store|^Transaction|^KeyRange|^NewF
 
 /** `entries` has a declaration file for each prefix of the exported names. */
 export function describeApi(entries: Record<string, string>): Set<string> {
-  const program = ts.createProgram(Object.values(entries), { module: ts.ModuleKind.NodeNext, types: [] });
+  // The standard library's types are only named, so they need not be loaded.
+  const program = ts.createProgram(Object.values(entries), { module: ts.ModuleKind.NodeNext, types: [], noLib: true });
   const checker = program.getTypeChecker();
   const api = new Api(checker);
   for (const [prefix, entry] of Object.entries(entries)) {
