@@ -10,6 +10,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 
 const START_TIMEOUT_MS = 120_000;
+/** By default, a node writes 192 MiB of empty journal files and clears huge pages, which costs more than most tests. */
+const CHEAP_START = ["journal.file_bytes=4MiB", "process.huge_pages=false"];
 
 export class NodeProcess {
   /** The HTTP listener's port. The first start chooses it, and it stays the same across restarts. */
@@ -29,7 +31,7 @@ export class NodeProcess {
   /** Resolves when the node is ready. */
   async start(): Promise<void> {
     const addresses = ["--listen", "127.0.0.1:0", "--http", `127.0.0.1:${this.port}`];
-    const settings = this.settings.flatMap((setting) => ["--set", setting]);
+    const settings = [...CHEAP_START, ...this.settings].flatMap((setting) => ["--set", setting]);
     const command = ["server", "--dev", "--data-dir", this.directory, ...addresses, ...settings];
     // At its usual idle priority, password hashing would starve beside a browser.
     const env = { ...process.env, TEST_SKEIN_NORMAL_PRIORITY: "1" };
