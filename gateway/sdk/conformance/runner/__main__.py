@@ -135,7 +135,8 @@ def rust_driver(path: str) -> Sdk:
 
 
 def typescript_driver(path: str) -> Sdk:
-    return "typescript", [existing_program("node"), existing_file(path)]
+    # A driver ends before optimizing its code, or collecting its garbage in parallel, could pay.
+    return "typescript", [existing_program("node"), "--no-opt", "--single-threaded", existing_file(path)]
 
 
 def existing_program(name: str) -> str:
