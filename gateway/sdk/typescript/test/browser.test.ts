@@ -1,12 +1,12 @@
 // The package in Chromium: IndexedDB, several tabs on one store, and uploads.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { createServer } from "node:http";
 import { type TestContext, after, test } from "node:test";
 import { build } from "esbuild";
-import { type BrowserContext, type Page, chromium } from "playwright-core";
+import type { BrowserContext, Page } from "playwright-core";
 import * as skein from "skein-client";
+import { launchBrowser } from "./support/browser.js";
 import { TestNode, listen, next } from "./support/node.js";
 import { Proxy } from "./support/proxy.js";
 import { readExample } from "./support/readme.js";
@@ -28,7 +28,7 @@ const site = createServer((request, response) => {
   );
 });
 const siteUrl = `http://127.0.0.1:${await listen(site)}`;
-const browser = await chromium.launch({ executablePath: execFileSync("which", ["chromium"]).toString().trim() });
+const browser = await launchBrowser();
 const node = await TestNode.create("auth.access_token_lifetime=10s");
 after(async () => {
   site.close();

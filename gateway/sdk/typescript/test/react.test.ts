@@ -1,20 +1,19 @@
 // The hooks in Chromium, in the page that the documentation shows.
 
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import { type TestContext, after, test } from "node:test";
 import { build } from "esbuild";
-import { type Page, chromium } from "playwright-core";
+import type { Page } from "playwright-core";
 import { type ReactNode, createElement } from "react";
 import { MemoryStore, type Session, Watching, callAnonymously, login, textOf, toHex } from "skein-client";
 import { SkeinProvider, useConversations, useSession, useTimeline } from "skein-client/react";
+import { launchBrowser } from "./support/browser.js";
 import { TestNode, eventually, listen, next } from "./support/node.js";
 
-const findBrowser = "command -v chromium-headless-shell || command -v chromium";
-const browser = await chromium.launch({ executablePath: execFileSync("sh", ["-c", findBrowser]).toString().trim() });
+const browser = await launchBrowser();
 const node = await TestNode.create("abuse.user_messages=off", "abuse.guests=true");
 after(() => Promise.all([browser.close(), node.close()]));
 
