@@ -27,19 +27,21 @@ async fn two_users_exchange_messages_that_survive_a_restart() {
     assert_eq!(again.user, ada.user);
 
     let (mut to_ada, _) = Raw::attached(&node, &ada.access_token, None).await;
-    let (mut to_ben, told) = Raw::attached(&node, &ben.access_token, None).await;
+    let (mut to_ben, mut ben_told) = Raw::attached(&node, &ben.access_token, None).await;
     let chat = open(&mut to_ada, "ben").await;
-    let sent = to_ada.send_texts(&chat, &["hello", "how are you?"]).await;
-    assert_eq!((sent.seq_ids.clone(), sent.refusals.len()), (vec![1, 2], 0));
+    // Once Ada has a message of the chat, she follows its shard. Before, a catch-up could bring her own messages.
+    to_ada.send_and_receive(&node, &ada.access_token, &chat, "hello").await;
+    let sent = to_ada.send_texts(&chat, &["how are you?"]).await;
+    assert_eq!((sent.seq_ids.clone(), sent.refusals.len()), (vec![2], 0));
 
-    let mut ben_told = told;
     ben_told.receive_texts(&mut to_ben, &chat, 2).await;
     assert_eq!(ben_told.texts(&chat), ["hello", "how are you?"]);
     let record = ben_told.records.last().unwrap();
-    assert_eq!((record.sender, record.server_msg_id), (ada.user, sent.server_msg_ids[1]));
+    assert_eq!((record.sender, record.server_msg_id), (ada.user, sent.server_msg_ids[0]));
     assert_eq!(to_ben.send_texts(&chat, &["fine"]).await.seq_ids, [3]);
-    let reply = to_ada.deliver().await;
-    assert_eq!((texts(&reply.records), reply.records[0].seq_id), (vec!["fine".to_string()], 3));
+    let mut ada_told = ReceivedPushes::default();
+    ada_told.receive_texts(&mut to_ada, &chat, 1).await;
+    assert_eq!((ada_told.texts(&chat), ada_told.records[0].seq_id), (vec!["fine".to_string()], 3));
 
     node.drain().await;
     let node = start(dir.path()).await;
