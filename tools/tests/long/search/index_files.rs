@@ -41,6 +41,8 @@ fn an_index_survives_a_kill_and_is_rebuilt_after_damage() {
         [|bytes| bytes[..100].fill(7), |bytes| bytes[8192..].fill(0), |bytes| bytes.truncate(10_000)];
     for damage in damages {
         node.stop();
+        // A node may stop before it has closed the index. Its write-ahead log would then hide the damage.
+        rusqlite::Connection::open(&file).unwrap().execute_batch("PRAGMA wal_checkpoint(TRUNCATE)").unwrap();
         let mut bytes = std::fs::read(&file).unwrap();
         damage(&mut bytes);
         std::fs::write(&file, bytes).unwrap();
