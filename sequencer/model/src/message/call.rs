@@ -8,7 +8,7 @@ use skein_ids::RecordKind;
 
 use super::extras::{join, split};
 
-/// What a call's message says about the call. It matches `CallInfo` in the client protocol.
+/// The state and length of a call, as stored in its message. It matches `CallInfo` in the client protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Message)]
 #[non_exhaustive]
 pub struct CallInfo {

@@ -29,7 +29,7 @@ pub struct StartCall {
 layout!(StartCall { conversation, caller, request, checked_upto, endpoint, connection, is_video, ring_ms });
 
 impl StartCall {
-    /// What the call's message says at first.
+    /// The initial state of the call's message.
     pub fn info(&self) -> CallInfo {
         CallInfo::new(CallInfo::RINGING, self.is_video, 0)
     }
@@ -63,7 +63,7 @@ impl ChangeCall {
     }
 }
 
-/// What a [`ChangeCall`] does. The proposer has checked that `user` is one of the conversation's two.
+/// The action of a [`ChangeCall`]. The proposer has checked that `user` is one of the conversation's two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum CallChange {

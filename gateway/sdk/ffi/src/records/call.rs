@@ -50,7 +50,7 @@ pub enum ChatCallEvent {
     SignalReceived { conversation: String, seq: i64, data: String },
 }
 
-/// What a call's message says about the call.
+/// The state and length of a call, as stored in its message.
 #[derive(Clone, Debug, PartialEq, Eq, uniffi::Record)]
 pub struct MessageCall {
     pub state: ChatCallState,
@@ -60,7 +60,7 @@ pub struct MessageCall {
     pub length_ms: i64,
 }
 
-/// What a device needs to carry a call's audio and video.
+/// The servers and credentials for a call's audio and video.
 #[derive(Clone, Debug, uniffi::Record)]
 pub struct CallCredentials {
     /// The STUN and TURN servers for a 1:1 conversation. Empty if the operator has named none.

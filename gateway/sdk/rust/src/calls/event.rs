@@ -23,7 +23,7 @@ pub enum CallEvent {
     Signal {
         /// The signal's call.
         call: CallId,
-        /// What the other device passed to [`Calls::signal`](crate::Calls::signal).
+        /// The data that the other device passed to [`Calls::signal`](crate::Calls::signal).
         data: String,
     },
 }

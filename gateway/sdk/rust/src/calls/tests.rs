@@ -134,7 +134,7 @@ fn unread_signals_are_bounded_and_the_rest_is_taken_when_it_is_repeated() {
     assert_eq!(counts, [256, 45], "the first event is the status");
 }
 
-/// What a link has yet to deliver to a device.
+/// The frames that a link has yet to deliver to a device.
 enum Arrival {
     Push(CallPush),
     Outcome(Result<Call, Error>),

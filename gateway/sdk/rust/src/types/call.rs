@@ -30,7 +30,7 @@ pub enum CallState {
     Removed,
 }
 
-/// What a call's message says about the call.
+/// The state and length of a call, as stored in its message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CallSummary {
@@ -88,7 +88,7 @@ pub enum CallPush {
     Signal(CallSignal),
 }
 
-/// What a device needs to carry a call's audio and video.
+/// The servers and credentials for a call's audio and video.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CallAccess {

@@ -40,7 +40,7 @@ pub struct CallDevice {
 layout!(CallDevice { user, endpoint, connection, heard_at });
 
 impl OpenCall {
-    /// What the call's message says now.
+    /// The current state of the call's message.
     pub fn info(&self) -> CallInfo {
         CallInfo::new(if self.answer.is_some() { CallInfo::ANSWERED } else { CallInfo::RINGING }, self.is_video, 0)
     }

@@ -20,7 +20,7 @@ use crate::row::{CallDevice, EditBody, MessageKey, OpenCall, OpenCalls};
 use crate::state::ShardState;
 use crate::{Applied, CallChange, ChangeCall, Outcome, Refusal, StartCall};
 
-/// What a change makes of an open call.
+/// An open call after a change.
 enum NextCall {
     Open(OpenCall),
     Over(CallInfo),
@@ -163,7 +163,7 @@ impl OpenCall {
         }
     }
 
-    /// What the message says if the call ends at `time`, other than by being declined.
+    /// The message's final state if the call ends at `time`, other than by being declined.
     fn ended_at(self, time: TimeMs) -> CallInfo {
         match self.answer {
             None => CallInfo::new(CallInfo::MISSED, self.is_video, 0),
