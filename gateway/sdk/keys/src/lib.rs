@@ -1,0 +1,54 @@
+//! End-to-end encryption for Skein's clients: the formats and a device's rules of `docs/protocol/encryption.md`.
+//!
+//! The crate uses no file or network. Its caller talks to the server, and stores what `encode` returns.
+//!
+//! A [`RecoveryKey`] enrolls a [`Device`]. The device follows each conversation's [`KeyLog`], whose entries yield the
+//! [`Key`]s that seal and open messages.
+//!
+//! ```
+//! use skein_ids::{ClientMsgId, ConversationId, UserId};
+//! use skein_keys::{KeyLog, Origin, RecoveryKey, Roster};
+//!
+//! let (ann, ben) = (RecoveryKey::generate().enroll(UserId(1), 1)?, RecoveryKey::generate().enroll(UserId(2), 1)?);
+//! let conversation = ConversationId::direct(UserId(1), UserId(2));
+//!
+//! // The server lists the devices and their packages, and stores the entry.
+//! let mut roster = Roster::new(vec![ann.id(), ben.id()], None, false);
+//! roster.add_package(ben.id(), &ben.package()?);
+//! roster.add_package(ann.id(), &ann.package()?);
+//! let mut anns_log = KeyLog::new(conversation);
+//! let entry = anns_log.propose(&ann, &roster)?;
+//!
+//! let origin = Origin::new(conversation, UserId(1), ClientMsgId(7));
+//! let envelope = anns_log.apply(&ann, &entry)?.seal(&ann, origin, 0, b"hello")?;
+//! assert_eq!(KeyLog::new(conversation).apply(&ben, &entry)?.open(origin, &envelope)?.payload, b"hello");
+//! # Ok::<(), skein_keys::Error>(())
+//! ```
+
+mod credential;
+mod device;
+mod entry;
+mod envelope;
+mod error;
+mod file;
+mod group;
+mod key;
+mod key_log;
+mod package;
+mod primitives;
+mod recovery_key;
+mod roster;
+mod share;
+mod trust;
+
+pub use credential::{Credential, DeviceId, Identity};
+pub use device::Device;
+pub use entry::{Entry, Header, KeyId};
+pub use envelope::{Origin, SignedMessage};
+pub use error::Error;
+pub use file::FileKey;
+pub use key::Key;
+pub use key_log::KeyLog;
+pub use recovery_key::RecoveryKey;
+pub use roster::Roster;
+pub use trust::{Pin, Trust, safety_number};

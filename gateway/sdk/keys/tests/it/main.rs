@@ -1,0 +1,11 @@
+//! The tests of `skein-keys`.
+#![allow(clippy::unwrap_used)]
+
+mod damage;
+mod dishonest_server;
+mod files;
+mod large_group;
+mod model;
+mod published;
+mod recovery_key;
+mod support;
