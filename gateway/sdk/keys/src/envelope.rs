@@ -10,6 +10,8 @@
 //!
 //! Invariant: opening an envelope changes no state, so messages open in any order, and any number of times.
 
+use std::fmt;
+
 use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use skein_ids::{ClientMsgId, ConversationId, UserId};
@@ -41,7 +43,7 @@ impl Origin {
 }
 
 /// A decrypted message with its signature, which can be verified without the key.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SignedMessage {
     /// The device that wrote it.
@@ -62,6 +64,12 @@ impl SignedMessage {
         check_author(&self.device, origin)?;
         let signed = signed_bytes(origin, self.key, self.revision, &self.payload);
         verify(&self.device.device_key, "message", &signed, &self.signature)
+    }
+}
+
+impl fmt::Debug for SignedMessage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SignedMessage").field("device", &self.device).field("key", &self.key).finish_non_exhaustive()
     }
 }
 

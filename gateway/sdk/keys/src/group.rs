@@ -4,10 +4,10 @@
 
 use std::collections::BTreeMap;
 
-use openmls::prelude::tls_codec::{Deserialize, Serialize};
+use openmls::prelude::tls_codec::{Deserialize, Serialize, Size};
 use openmls::prelude::{
     GroupId, KeyPackage, MlsGroup, MlsGroupJoinConfig, MlsMessageBodyIn, MlsMessageIn,
-    PURE_PLAINTEXT_WIRE_FORMAT_POLICY, ProcessedMessageContent, Proposal, RatchetTreeIn, Sender, StagedWelcome,
+    PURE_PLAINTEXT_WIRE_FORMAT_POLICY, ProcessedMessageContent, ProcessedWelcome, Proposal, RatchetTreeIn, Sender,
     WelcomeError,
 };
 use openmls_rust_crypto::OpenMlsRustCrypto;
@@ -21,7 +21,9 @@ use crate::primitives::{Fields, Secret};
 use crate::{Credential, Device, DeviceId, Error};
 
 /// The largest commit or Welcome. One for 2,750 leaves has about 1.2 MB.
-const PART_BYTES_MAX: usize = 2 << 20;
+pub(crate) const PART_BYTES_MAX: usize = 2 << 20;
+/// The width of a tree for 2,750 leaves. openmls scans all of them for each leaf, blank or not.
+const NODES_MAX: usize = 8191;
 
 /// The stored state of one epoch.
 #[derive(Clone, prost::Message)]
@@ -75,12 +77,15 @@ impl Epoch {
         let provider = OpenMlsRustCrypto::default();
         package::build(device, provider.storage())?;
         let config = MlsGroupJoinConfig::builder().wire_format_policy(PURE_PLAINTEXT_WIRE_FORMAT_POLICY).build();
-        let staged = StagedWelcome::new_from_welcome(&provider, &config, welcome, Some(tree));
-        match staged.and_then(|staged| staged.into_group(&provider)) {
-            Ok(mls) => Ok(Epoch { provider, mls }),
-            Err(WelcomeError::NoMatchingKeyPackage) => Err(Error::NotIncluded),
-            Err(cause) => Err(Error::mls(cause)),
-        }
+        let opened = match ProcessedWelcome::new_from_welcome(&provider, &config, welcome) {
+            Err(WelcomeError::NoMatchingKeyPackage) => return Err(Error::NotIncluded),
+            opened => opened.map_err(Error::mls)?,
+        };
+        // An extension could hold another tree, which openmls would prefer.
+        require(opened.unverified_group_info().extensions().iter().next().is_none(), "a Welcome has no extensions")?;
+        require(count_nodes(&tree) <= NODES_MAX, "a tree has at most 8,191 nodes")?;
+        let staged = opened.into_staged_welcome(&provider, Some(tree)).map_err(Error::mls)?;
+        Ok(Epoch { mls: staged.into_group(&provider).map_err(Error::mls)?, provider })
     }
 
     /// Applies another device's commit.
@@ -151,7 +156,7 @@ impl Epoch {
             let known = verified.and_then(|verified| verified.get(&id).copied());
             let credential = known.map_or_else(|| Credential::decode(bytes), Ok)?;
             check_leaf(leaf, &credential)?;
-            devices.insert(id, credential);
+            require(devices.insert(id, credential).is_none(), "a device has one leaf")?;
         }
         Ok(devices)
     }
@@ -161,6 +166,13 @@ impl Epoch {
         let storage = values.drain().flat_map(|(key, value)| [key, value]).collect();
         Group { id: self.mls.group_id().to_vec(), storage }
     }
+}
+
+/// Includes the blank nodes, which `nodes` leaves out. Each node takes one byte more than its content.
+fn count_nodes(tree: &RatchetTreeIn) -> usize {
+    const LENGTH_BYTES_MAX: usize = 4;
+    let contents: usize = tree.nodes().map(Size::tls_serialized_len).sum();
+    (tree.tls_serialized_len() - contents).saturating_sub(LENGTH_BYTES_MAX)
 }
 
 impl std::fmt::Debug for Group {

@@ -11,13 +11,15 @@ use prost::Message;
 use skein_ids::ConversationId;
 
 use crate::error::require;
-use crate::group::{Epoch, Group};
+use crate::group::{Epoch, Group, PART_BYTES_MAX};
 use crate::key::{Devices, check_of};
 use crate::primitives::Fields;
 use crate::{Device, Entry, Error, Header, Key, Roster};
 
 /// Bounds the entries that a device must replay to reach a key, and that trimming must keep.
 const COMMITS_PER_RESTART: u64 = 100;
+/// The server's limit on a commit or a Welcome, for each device in the roster.
+const PART_BYTES_PER_DEVICE: usize = 2048;
 /// An entry that was refused may still be accepted, if its request was repeated and the roster changes back.
 const PROPOSALS_MAX: usize = 4;
 
@@ -103,11 +105,13 @@ impl KeyLog {
         let parent = self.parent_state(&header).filter(|parent| roster.accepts_commit && parent.key.has_whole_roster());
         let State { key, group } = parent.ok_or(Error::BrokenRule("a commit follows a whole key"))?;
         let mut epoch = group.load()?;
-        require(epoch.number() <= COMMITS_PER_RESTART, "a restart follows 100 commits")?;
         let new = Vec::from_iter(roster.devices.iter().copied().filter(|id| !key.devices.contains_key(id)));
         let added = roster.check_packages(&new)?.into_iter().map(|package| Ok(package?.mls.clone()));
         let listed = HashSet::<_>::from_iter(&roster.devices);
         let parts = epoch.commit(device, |id| listed.contains(&id), added.collect::<Result<_, Error>>()?)?;
+        // Another member may have padded the tree, which a Welcome repeats.
+        let bytes_max = (roster.devices.len() * PART_BYTES_PER_DEVICE).min(PART_BYTES_MAX);
+        require(parts.0.len().max(parts.1.len()) <= bytes_max, "an entry's size suits its roster")?;
         State::with_entry(epoch, header, parts, &key.devices)
     }
 }
@@ -123,6 +127,7 @@ fn restart(device: &Device, roster: &Roster, header: Header) -> Result<(Entry, S
 
 impl State {
     fn of(epoch: Epoch, header: Header, verified: Option<&Devices>) -> Result<State, Error> {
+        require(epoch.number() <= COMMITS_PER_RESTART + 1, "a restart follows 100 commits")?;
         let key = Key::verify(header, epoch.secret(header.conversation)?, epoch.devices(verified)?, false)?;
         Ok(State { key, group: epoch.store() })
     }
@@ -141,6 +146,7 @@ impl State {
 }
 
 #[derive(Message)]
+#[prost(skip_debug)]
 struct StoredLog {
     #[prost(bytes, tag = 1)]
     conversation: Vec<u8>,
@@ -152,6 +158,7 @@ struct StoredLog {
 
 /// A state, and for a proposal the parts of its entry.
 #[derive(Message)]
+#[prost(skip_debug)]
 struct StoredState {
     #[prost(bytes, tag = 1)]
     key: Vec<u8>,

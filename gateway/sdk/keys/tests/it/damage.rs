@@ -52,3 +52,18 @@ fn a_damaged_package_share_or_stored_device_is_refused() {
     assert!(damaged(&share).all(|share| Key::from_share(&ann, entry.header, &share).is_err()));
     assert!(damaged(&ann.encode()).all(|stored| Device::decode(&stored).is_err()));
 }
+
+#[test]
+fn a_tree_that_is_padded_with_blank_nodes_is_refused() {
+    use openmls::prelude::tls_codec::{Deserialize, Serialize, VLBytes};
+
+    let (ann, ben) = (device(1), device(2));
+    let (entry, _) = commit(&mut KeyLog::new(group()), &[&ann, &ben], None);
+    let mut tree = &entry.welcome[..];
+    openmls::prelude::MlsMessageIn::tls_deserialize(&mut tree).unwrap();
+    let padded = [&[0; 8192][..], VLBytes::tls_deserialize_exact(tree).unwrap().as_slice()].concat();
+    let padded = VLBytes::new(padded).tls_serialize_detached().unwrap();
+    let welcome = [&entry.welcome[..entry.welcome.len() - tree.len()], &padded].concat();
+    let refusal = KeyLog::new(group()).apply(&ben, &Entry::new(entry.header, Vec::new(), welcome)).unwrap_err();
+    assert_eq!(refusal, skein_keys::Error::BrokenRule("a tree has at most 8,191 nodes"));
+}

@@ -1,6 +1,6 @@
 //! A device, as an SDK drives it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use skein_ids::{ClientMsgId, UserId};
 use skein_keys::{Device, Entry, Error, Key, KeyId, KeyLog, Origin, Roster};
@@ -27,7 +27,7 @@ pub struct Client {
     pub recovery: Option<Device>,
     pub keys: BTreeMap<KeyId, Key>,
     pub log: KeyLog,
-    seen: BTreeSet<KeyId>,
+    last_read: Option<KeyId>,
     /// The roster that it last read, until no valid key covers it.
     roster: Option<Roster>,
     /// The message that waits, and the envelope that has no answer yet.
@@ -40,14 +40,14 @@ pub fn text_of(id: ClientMsgId) -> Vec<u8> {
 
 impl Client {
     pub fn new(device: Device, recovery: Device) -> Client {
-        let (keys, seen, roster, outbox) = Default::default();
+        let (keys, last_read, roster, outbox) = Default::default();
         Client {
             device,
             stage: Stage::Enrolling,
             recovery: Some(recovery),
             keys,
             log: KeyLog::new(group()),
-            seen,
+            last_read,
             roster,
             outbox,
         }
@@ -65,10 +65,21 @@ impl Client {
         self.keys.values_mut().for_each(|key| *key = Key::decode(&key.encode()).unwrap());
     }
 
-    /// Applies the entries that it has not seen.
-    pub fn read_log<'a>(&mut self, entries: impl Iterator<Item = &'a Entry>) {
-        for entry in entries.filter(|entry| self.seen.insert(entry.header.id())) {
+    /// Applies the entries after the last one that it has read, or all if a restore has lost that.
+    pub fn read_log(&mut self, chat: &Conversation) {
+        let entries = Vec::from_iter(chat.entries_of(self.user()));
+        let known = entries.iter().position(|entry| Some(entry.header.id()) == self.last_read);
+        for entry in &entries[known.map_or(0, |known| known + 1)..] {
             self.keys.extend(self.log.apply(&self.device, entry).map(|key| (key.id(), key)));
+            self.last_read = Some(entry.header.id());
+        }
+    }
+
+    /// Tries every entry of the log, as a dishonest server would let it.
+    pub fn read_all(&mut self, chat: &Conversation) {
+        for mut log in [self.log.clone(), KeyLog::new(group())] {
+            let keys = chat.log.iter().filter_map(|logged| log.apply(&self.device, &logged.entry).ok());
+            self.keys.extend(keys.map(|key| (key.id(), key)));
         }
     }
 
@@ -83,7 +94,7 @@ impl Client {
 
     /// Encrypts the waiting message, or returns the entry that must be stored first.
     pub fn prepare(&mut self, chat: &Conversation, accounts: &Accounts) -> Result<(), Box<Entry>> {
-        self.read_log(chat.entries_of(self.user()));
+        self.read_log(chat);
         let Some((id, envelope @ None)) = &mut self.outbox else { return Ok(()) };
         let covering = |roster: &mut Roster| {
             let mut valid = chat.valid.iter().rev().filter_map(|(id, _)| self.keys.get(id));

@@ -30,7 +30,7 @@ fn every_device_reads_exactly_its_users_messages() {
 }
 
 #[test]
-fn the_model_fails_without_the_servers_rules_for_watchers_races_and_restores() {
+fn the_model_fails_without_the_rules_for_watchers_races_and_restores() {
     for (rule, seed, fault) in [
         (Rule::NotifyWatchers, 0, "can read"),
         (Rule::CheckCountOfChanges, 26, "can read"),
@@ -40,4 +40,10 @@ fn the_model_fails_without_the_servers_rules_for_watchers_races_and_restores() {
         let found = (seed..seed + 400).step_by(2).find_map(|seed| World::run(seed, Some(rule)).err());
         assert!(found.as_ref().is_some_and(|found| found.contains(fault)), "without {rule:?}: {found:?}");
     }
+}
+
+#[test]
+fn a_lock_out_of_a_recovery_device_ends_when_its_author_leaves() {
+    assert_eq!(World::run_lock_out(None).err(), None);
+    assert!(World::run_lock_out(Some(Rule::RestartAfterAuthorChanges)).unwrap_err().contains("cannot read"));
 }

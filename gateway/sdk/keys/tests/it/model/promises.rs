@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use skein_ids::UserId;
-use skein_keys::{DeviceId, Identity, Key, KeyId};
+use skein_keys::{DeviceId, Identity, Key, KeyId, Pin};
 
 use super::client::{Client, Stage};
 use super::server::Message;
@@ -46,8 +46,7 @@ impl World {
     /// Each enrolled device reads all that was stored while its user was a member.
     pub fn check_readers(&mut self) -> Result<(), String> {
         for index in self.honest_clients(Stage::Enrolled) {
-            let client = &mut self.clients[index];
-            client.read_log(self.chat.entries_of(client.user()));
+            self.clients[index].read_log(&self.chat);
             for message in self.chat.messages.clone() {
                 let client = &self.clients[index];
                 if message.audience.includes(client) && !client.can_read(&message) && !self.share(index, &message) {
@@ -58,10 +57,14 @@ impl World {
         Ok(())
     }
 
-    /// No device reads anything else, even with the whole key log.
+    /// No device opens anything else, even with the whole key log. Nor does any recovery device.
     pub fn check_secrecy(&mut self) -> Result<(), String> {
+        for (user, keys) in &self.recovery_keys {
+            self.clients
+                .extend(keys.iter().map(|key| Client::new(key.recovery_device(*user), key.recovery_device(*user))));
+        }
         for (index, client) in self.clients.iter_mut().enumerate() {
-            client.read_log(self.chat.log.iter().map(|(entry, _)| entry));
+            client.read_all(&self.chat);
             let is_leaked = |message: &&Message| message.audience.excludes(client) && client.can_read(message);
             if let Some(message) = self.chat.messages.iter().find(is_leaked) {
                 return Err(format!("device {index} can read message {}", message.id.0));
@@ -70,18 +73,21 @@ impl World {
         Ok(())
     }
 
-    /// Only a dishonest member makes this necessary. Returns whether the device can then read the message.
+    /// Gets a key from another device. Returns whether that is excusable, and works. It is only if the key descends from
+    /// an entry of the dishonest member, who is still there.
     fn share(&mut self, to: usize, message: &Message) -> bool {
         let id = KeyId::of_envelope(&message.envelope).unwrap();
-        let holder =
-            self.clients.iter().filter(|client| client.user() != MALLORY).find_map(|client| client.keys.get(&id));
-        let Some(key) = holder.filter(|_| self.events.contains(&"bad entry")).cloned() else { return false };
-        let (entry, _) = self.chat.log.iter().find(|(entry, _)| entry.header.id() == id).unwrap();
+        let index = self.chat.log.iter().position(|logged| logged.entry.header.id() == id).unwrap();
+        let (line, logged) = (self.chat.since_restart(index + 1), &self.chat.log[index]);
+        if !line.iter().any(|logged| logged.author == MALLORY) || !logged.users.contains(&MALLORY) {
+            return false;
+        }
+        let mut honest = self.clients.iter().filter(|client| client.user() != MALLORY);
+        let key = honest.find_map(|client| client.keys.get(&id)).expect("the sender has the key").clone();
         let client = &mut self.clients[to];
-        let mut pin = key.pins().remove(&client.user()).unwrap();
-        pin.serials.push(client.device.credential().serial);
-        let share = key.share(&client.device.package().unwrap(), &pin).unwrap();
-        client.keys.insert(id, Key::from_share(&client.device, entry.header, &share).unwrap());
+        let asking = client.device.credential();
+        let share = key.share(&client.device.package().unwrap(), &Pin::new(asking.identity, vec![asking.serial]));
+        client.keys.insert(id, Key::from_share(&client.device, logged.entry.header, &share.unwrap()).unwrap());
         self.events.push("share");
         client.can_read(message)
     }

@@ -15,6 +15,7 @@ pub enum Rule {
     NotifyWatchers,
     CheckCountOfChanges,
     RestartAfterRestore,
+    RestartAfterAuthorChanges,
 }
 
 #[derive(Clone)]
@@ -56,40 +57,58 @@ pub struct Message {
     pub audience: Audience,
 }
 
+#[derive(Clone)]
+pub struct Logged {
+    pub entry: Entry,
+    pub author: UserId,
+    /// The users of its roster.
+    pub users: BTreeSet<UserId>,
+}
+
 #[derive(Clone, Default)]
 pub struct Conversation {
     pub members: BTreeSet<UserId>,
-    /// Each entry with the users of its roster.
-    pub log: Vec<(Entry, BTreeSet<UserId>)>,
+    pub log: Vec<Logged>,
     pub messages: Vec<Message>,
     /// Each valid key with the user who stored it.
     pub valid: Vec<(KeyId, UserId)>,
     changes: u64,
-    authors_since_restart: BTreeSet<UserId>,
     must_restart: bool,
 }
 
 impl Conversation {
-    pub fn change(&mut self) {
-        self.changes += 1;
-        self.valid.clear();
+    /// Applies a user's join, departure or notice.
+    pub fn change(&mut self, user: UserId, without: Option<Rule>) {
+        let is_author = self.since_restart(self.log.len()).iter().any(|logged| logged.author == user);
+        self.must_restart |= is_author && without != Some(Rule::RestartAfterAuthorChanges);
+        self.invalidate_keys();
     }
 
-    pub fn join_or_leave(&mut self, user: UserId) {
+    pub fn join_or_leave(&mut self, user: UserId, without: Option<Rule>) {
         if !self.members.insert(user) {
             self.members.remove(&user);
-            self.must_restart |= self.authors_since_restart.contains(&user);
         }
-        self.change();
+        self.change(user, without);
     }
 
     pub fn mark_restored(&mut self, without: Option<Rule>) {
         self.must_restart |= without != Some(Rule::RestartAfterRestore);
-        self.change();
+        self.invalidate_keys();
+    }
+
+    fn invalidate_keys(&mut self) {
+        self.changes += 1;
+        self.valid.clear();
+    }
+
+    /// Of the log's first `count` entries, those from the last restart on.
+    pub fn since_restart(&self, count: usize) -> &[Logged] {
+        let start = self.log[..count].iter().rposition(|logged| logged.entry.header.is_restart);
+        &self.log[start.unwrap_or(0)..count]
     }
 
     pub fn newest(&self) -> Option<KeyId> {
-        self.log.last().map(|(entry, _)| entry.header.id())
+        self.log.last().map(|logged| logged.entry.header.id())
     }
 
     pub fn accepts_commit(&self) -> bool {
@@ -103,7 +122,7 @@ impl Conversation {
     }
 
     pub fn entries_of(&self, user: UserId) -> impl Iterator<Item = &Entry> {
-        self.log.iter().filter(move |(_, users)| users.contains(&user)).map(|(entry, _)| entry)
+        self.log.iter().filter(move |logged| logged.users.contains(&user)).map(|logged| &logged.entry)
     }
 
     /// Returns whether the message is stored, now or by an earlier attempt.
@@ -153,10 +172,8 @@ impl Commit {
             && (header.is_restart || chat.accepts_commit())
             && chat.valid.iter().filter(|(_, author)| *author == self.author).count() < ENTRIES_PER_USER_AND_CHANGE;
         if is_accepted {
-            chat.log.push((self.entry.clone(), members.clone()));
+            chat.log.push(Logged { entry: self.entry.clone(), author: self.author, users: members.clone() });
             chat.valid.push((header.id(), self.author));
-            chat.authors_since_restart.retain(|_| !header.is_restart);
-            chat.authors_since_restart.insert(self.author);
             chat.must_restart = false;
         }
         Some(is_accepted)

@@ -6,12 +6,11 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use skein_ids::{ClientMsgId, UserId};
-use skein_keys::{Device, Entry, KeyLog, RecoveryKey, Roster};
+use skein_keys::{Device, RecoveryKey};
 
 use super::client::{Client, Stage, with_packages};
 use super::promises::Audience;
 use super::server::{Account, Accounts, Commit, Conversation, Listed, Message, Rule};
-use crate::support::group;
 
 const STEPS: usize = 400;
 const USERS: [UserId; 4] = [UserId(1), UserId(2), UserId(3), UserId(4)];
@@ -20,6 +19,17 @@ pub const MALLORY: UserId = UserId(5);
 /// An honest sender needs one entry. The other rounds are for a refused envelope and the send.
 const ROUNDS_PER_SEND: usize = 3;
 
+/// How the dishonest member spoils a commit or a restart.
+#[derive(Clone, Copy)]
+enum Sabotage {
+    /// Its Welcome opens for nobody.
+    Garbage,
+    /// Its tree lacks a user.
+    LeaveOut,
+    /// Its Welcome fails for the new leaf with this index.
+    LockOut(usize),
+}
+
 pub struct World {
     chance: StdRng,
     without: Option<Rule>,
@@ -27,7 +37,7 @@ pub struct World {
     pub chat: Conversation,
     pub clients: Vec<Client>,
     /// Every recovery key that each user has had.
-    recovery_keys: BTreeMap<UserId, Vec<RecoveryKey>>,
+    pub recovery_keys: BTreeMap<UserId, Vec<RecoveryKey>>,
     commits: Vec<Commit>,
     /// Sends whose sender has stopped waiting.
     late_sends: Vec<Message>,
@@ -44,10 +54,25 @@ impl World {
     pub fn run(seed: u64, without: Option<Rule>) -> Result<Vec<&'static str>, String> {
         let mut world = World::new(seed, without);
         (0..STEPS).for_each(|_| world.step());
-        world.settle()?;
-        world.check_readers()?;
-        world.check_secrecy()?;
-        Ok(world.events)
+        world.finish()
+    }
+
+    /// A run that chance rarely makes: the dishonest member stores a restart that fails for one leaf, and leaves.
+    pub fn run_lock_out(without: Option<Rule>) -> Result<Vec<&'static str>, String> {
+        let mut world = World::new(1, without);
+        world.answer_changes();
+        world.store_bad_entry(Sabotage::LockOut(0));
+        world.finish_commits();
+        world.chat.join_or_leave(MALLORY, without);
+        world.send_without_faults(1)?;
+        world.finish()
+    }
+
+    fn finish(mut self) -> Result<Vec<&'static str>, String> {
+        self.settle()?;
+        self.check_readers()?;
+        self.check_secrecy()?;
+        Ok(self.events)
     }
 
     fn new(seed: u64, without: Option<Rule>) -> World {
@@ -71,7 +96,7 @@ impl World {
         for user in USERS.into_iter().chain((seed % 2 == 1).then_some(MALLORY)) {
             world.accounts.insert(user, Account::default());
             world.replace_identity(user);
-            world.chat.join_or_leave(user);
+            world.chat.join_or_leave(user, without);
         }
         world
     }
@@ -87,7 +112,7 @@ impl World {
             (156..160, Some(client)) => self.clients[client].crash(),
             (160..168, Some(client)) => self.recover(client),
             (168..176, _) if self.chat.members.len() > 2 || !self.chat.members.contains(&user) => {
-                self.chat.join_or_leave(user);
+                self.chat.join_or_leave(user, self.without);
             }
             (176..182, _) => self.enroll(user),
             (182..186, Some(client)) => self.sign_out(client),
@@ -111,15 +136,24 @@ impl World {
         for index in self.honest_clients(Stage::Enrolled) {
             self.recover(index);
             self.sabotage();
-            let mut rounds = 0..ROUNDS_PER_SEND;
-            while self.chat.members.contains(&self.clients[index].user()) && !self.try_send(index, false) {
-                rounds.next().ok_or(format!("device {index} is blocked"))?;
-                while !self.commits.is_empty() {
-                    self.step_commit();
-                }
-            }
+            self.send_without_faults(index)?;
         }
         Ok(())
+    }
+
+    fn send_without_faults(&mut self, index: usize) -> Result<(), String> {
+        let mut rounds = 0..ROUNDS_PER_SEND;
+        while self.chat.members.contains(&self.clients[index].user()) && !self.try_send(index, false) {
+            rounds.next().ok_or(format!("device {index} is blocked"))?;
+            self.finish_commits();
+        }
+        Ok(())
+    }
+
+    fn finish_commits(&mut self) {
+        while !self.commits.is_empty() {
+            self.step_commit();
+        }
     }
 
     pub fn honest_clients(&self, stage: Stage) -> Vec<usize> {
@@ -187,6 +221,7 @@ impl World {
         };
         let commit = self.commits.swap_remove(index);
         self.events.push(match (is_accepted, commit.entry.header.is_restart) {
+            (false, _) if self.chat.log.iter().any(|logged| logged.entry == commit.entry) => "repeated entry",
             (false, _) => "lost race",
             (true, false) => "commit",
             (true, true) => "restart",
@@ -198,7 +233,7 @@ impl World {
         let account = self.accounts.get_mut(&user).unwrap();
         if account.notices > 0 {
             account.notices -= 1;
-            self.chat.change();
+            self.chat.change(user, self.without);
         }
     }
 
@@ -282,30 +317,34 @@ impl World {
         self.events.push("restore");
     }
 
-    /// The dishonest member makes an entry that opens for nobody, for some, or leaves a device out.
     fn sabotage(&mut self) {
-        let is_usable = |client: &&Client| client.user() == MALLORY && client.stage == Stage::Enrolled;
-        let mallory = self.clients.iter().find(is_usable).filter(|_| self.chat.members.contains(&MALLORY));
-        let Some(Client { device, .. }) = mallory else { return };
-        let propose = |mut roster: Roster| -> Entry {
-            with_packages(&mut roster, &self.accounts, |roster| KeyLog::new(group()).propose(device, roster))
+        use Sabotage::{Garbage, LeaveOut, LockOut};
+        let sabotage = *[Garbage, LeaveOut, LockOut(0), LockOut(1), LockOut(2)].choose(&mut self.chance).unwrap();
+        self.store_bad_entry(sabotage);
+    }
+
+    fn store_bad_entry(&mut self, sabotage: Sabotage) {
+        let is_usable = |client: &&mut Client| client.user() == MALLORY && client.stage == Stage::Enrolled;
+        let Some(mallory) = self.clients.iter_mut().find(is_usable) else { return };
+        if !self.chat.members.contains(&MALLORY) {
+            return;
+        }
+        mallory.read_log(&self.chat);
+        let mut propose = |chat: &Conversation| {
+            let mut roster = chat.roster(&self.accounts);
+            with_packages(&mut roster, &self.accounts, |roster| mallory.log.propose(&mallory.device, roster))
         };
-        let mut entry = propose(self.chat.roster(&self.accounts));
-        match self.chance.random_range(0..4) {
-            0 => entry.welcome.fill(0),
-            1 => {
-                let mut fewer = self.chat.clone();
+        let mut entry = propose(&self.chat);
+        match sabotage {
+            Sabotage::Garbage => entry.welcome.fill(0),
+            Sabotage::LeaveOut => {
+                let (mut fewer, digest) = (self.chat.clone(), entry.header.roster);
                 fewer.members.pop_first();
-                fewer.members.insert(MALLORY);
-                let digest = entry.header.roster;
-                entry = propose(fewer.roster(&self.accounts));
+                entry = propose(&fewer);
                 entry.header.roster = digest;
             }
-            // Each leaf has 118 bytes of the Welcome, which end with its encrypted secrets.
-            _ => {
-                let index = 118 * self.chance.random_range(1..4);
-                entry.welcome.get_mut(index).into_iter().for_each(|byte| *byte ^= 1);
-            }
+            // Each new leaf has 118 bytes of the Welcome, which end with its encrypted secrets.
+            Sabotage::LockOut(leaf) => entry.welcome.get_mut(118 * (leaf + 1)).into_iter().for_each(|byte| *byte ^= 1),
         }
         self.commits.push(Commit::new(MALLORY, entry));
         self.events.push("bad entry");
