@@ -25,6 +25,8 @@
 //! # Ok::<(), skein_keys::Error>(())
 //! ```
 
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
 mod credential;
 mod device;
 mod entry;
