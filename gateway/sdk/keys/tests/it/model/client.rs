@@ -98,13 +98,15 @@ impl Client {
         let Some((id, envelope @ None)) = &mut self.outbox else { return Ok(()) };
         let covering = |roster: &mut Roster| {
             let mut valid = chat.valid.iter().rev().filter_map(|(id, _)| self.keys.get(id));
-            valid.find(|key| with_packages(roster, accounts, |roster| key.covers(roster)))
+            valid.find(|key| with_packages(roster, accounts, |roster| key.covers(roster)) == Some(true))
         };
         let key =
             self.roster.as_mut().and_then(covering).or_else(|| covering(self.roster.insert(chat.roster(accounts))));
         let Some(key) = key else {
             let roster = self.roster.as_mut().unwrap();
-            return Err(with_packages(roster, accounts, |roster| self.log.propose(&self.device, roster)).into());
+            return Err(with_packages(roster, accounts, |roster| self.log.propose(&self.device, roster))
+                .unwrap()
+                .into());
         };
         let origin = Origin::new(group(), self.device.credential().user, *id);
         *envelope = Some(key.seal(&self.device, origin, 0, &text_of(*id)).unwrap());
@@ -118,18 +120,20 @@ impl Client {
     }
 }
 
-/// Fetches the packages for which an operation asks.
+/// Fetches the packages for which an operation asks. Returns `None` if a device is gone, so that the roster is outdated.
 pub fn with_packages<T>(
     roster: &mut Roster,
     accounts: &Accounts,
     mut run: impl FnMut(&Roster) -> Result<T, Error>,
-) -> T {
+) -> Option<T> {
     loop {
         let missing = match run(roster) {
             Err(Error::MissingPackages(missing)) => missing,
-            result => return result.unwrap(),
+            result => return Some(result.unwrap()),
         };
-        let listed = accounts.values().flat_map(|account| &account.devices);
-        listed.filter(|one| missing.contains(&one.id)).for_each(|one| roster.add_package(one.id, &one.package));
+        for id in missing {
+            let listed = accounts.values().flat_map(|account| &account.devices).find(|one| one.id == id)?;
+            roster.add_package(id, &listed.package);
+        }
     }
 }

@@ -332,7 +332,7 @@ impl World {
         mallory.read_log(&self.chat);
         let mut propose = |chat: &Conversation| {
             let mut roster = chat.roster(&self.accounts);
-            with_packages(&mut roster, &self.accounts, |roster| mallory.log.propose(&mallory.device, roster))
+            with_packages(&mut roster, &self.accounts, |roster| mallory.log.propose(&mallory.device, roster)).unwrap()
         };
         let mut entry = propose(&self.chat);
         match sabotage {
