@@ -30,6 +30,8 @@ impl RecordKind {
     /// A bundle of forwarded messages, which the server read from another conversation on the sender's behalf. Clients
     /// cannot write records of this kind.
     pub const MERGED: RecordKind = RecordKind(10);
+    /// A message of an encrypted conversation. Its real kind is inside its content.
+    pub const ENCRYPTED: RecordKind = RecordKind(11);
     /// A flag bit in the kind. It is set if the message body begins with metadata (`Extras`), such as mentions or a
     /// quote.
     pub const EXTRAS: u8 = 0x40;
@@ -46,6 +48,8 @@ impl RecordKind {
     pub const EDIT: RecordKind = RecordKind(135);
     /// The reactions to an earlier message changed. The shard generates the body when it applies the command.
     pub const REACTED: RecordKind = RecordKind(136);
+    /// Encryption was turned on, or a device has asked for a key or shared one. The shard generates the body.
+    pub const KEYS: RecordKind = RecordKind(137);
     /// A request addressed to a user, such as a friend request, in that user's system log. The shard generates the body
     /// when it applies the command. The record counts as unread until the user has seen it.
     pub const SIGNAL: RecordKind = RecordKind(140);
@@ -57,7 +61,7 @@ impl RecordKind {
     /// sender's messages are erased.
     #[inline]
     pub fn is_made(self) -> bool {
-        matches!(self, Self::MEMBERSHIP | Self::RECALL | Self::GROUP_EDITED | Self::NOTE)
+        matches!(self, Self::MEMBERSHIP | Self::RECALL | Self::GROUP_EDITED | Self::KEYS | Self::NOTE)
     }
 
     /// Whether a record of this kind expires based on its own `seq_id` and timestamp. A reaction does not: it expires

@@ -136,6 +136,10 @@ codes! {
     /// The pre-send hook did not respond in time, and the server is configured to refuse messages that the hook has not
     /// checked.
     Unchecked = 356, "unchecked", http 503;
+    /// The request was made for other members, devices or keys than there are now. Read them again.
+    StaleKey = 360, "stale_key", http 409;
+    /// No enrolled device is bound to the session.
+    UnboundDevice = 361, "unbound_device", http 403;
     // 4xx: temporary conditions.
     /// A queue is full: try again after `retry_after_ms`.
     Busy = 400, "busy", http 503;

@@ -30,7 +30,7 @@ impl Level {
     pub const NINTH: Level = Level(9);
     /// The format level that adds streaming replies, and imports into existing conversations.
     pub const TENTH: Level = Level(10);
-    /// The format level that adds threads, rooms and calls, and recognizes the retry of a request that wrote no record.
+    /// The format level that adds threads, rooms, calls and encryption, and recognizes the retry of a request that wrote no record.
     pub const ELEVENTH: Level = Level(11);
     /// The highest format level that this build reads and writes.
     pub const NEWEST: Level = Level::ELEVENTH;
@@ -95,6 +95,7 @@ impl Level {
                 "messages can be replies in a thread",
                 "groups can be rooms that others watch",
                 "users can call each other",
+                "conversations can be encrypted end to end",
                 "a late retry of a request that changed nothing does not undo a later change",
                 "the reactions to removed messages, and the texts that a moderator removes, leave the disk",
             ],

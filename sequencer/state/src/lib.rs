@@ -39,7 +39,7 @@ pub use command::{
 #[doc(hidden)]
 pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, RoomEdit, SplitStep};
 #[doc(hidden)]
-pub use command::{CallChange, ChangeCall, StartCall};
+pub use command::{CallChange, ChangeCall, ChangeKeys, DeviceStep, ItemData, KeysChange, StartCall};
 pub use error::{Error, ProposalError, Result};
 pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Stored};
 pub use refusal::Refusal;

@@ -147,4 +147,19 @@ refusals! {
     #[doc(hidden)]
     Retired = 31, Code::Unavailable, "the conversation or account has moved to a new shard; retry",
         retry_after ProposalError::Retired.retry_after();
+    /// A message's key, an entry's roster or parent, an upload or a device's serial is not the present one.
+    #[doc(hidden)]
+    StaleKey = 32, Code::StaleKey, "the members, devices or keys have changed: read them again";
+    /// The command would store plaintext in an encrypted conversation, or show it to other users than its members.
+    #[doc(hidden)]
+    Encrypted = 33, Code::NotAllowed,
+        "the conversation is encrypted: it takes no plaintext message or draft, and shows no history to new members or \
+         watchers";
+    /// The command needs an encrypted conversation.
+    #[doc(hidden)]
+    NotEncrypted = 34, Code::NotAllowed, "the conversation is not encrypted";
+    /// The conversation uses a feature that encryption rules out.
+    #[doc(hidden)]
+    CannotEncrypt = 35, Code::NotAllowed,
+        "a conversation cannot be encrypted while it has `shows_history`, `watching` or an open stream";
 }

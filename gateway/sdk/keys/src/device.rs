@@ -11,8 +11,9 @@ use openmls_rust_crypto::MemoryStorage;
 use openmls_traits::signatures::{Signer, SignerError};
 use skein_ids::UserId;
 use zeroize::Zeroizing;
+use skein_key_formats::primitives::{Fields, sign};
 
-use crate::primitives::{Fields, Secret, derive};
+use crate::secret::{Secret, derive};
 use crate::{Credential, DeviceId, Error, package};
 
 /// A device of this user, with its private keys.
@@ -47,6 +48,11 @@ impl Device {
     /// The device's key package, which is the same at every call.
     pub fn package(&self) -> Result<Vec<u8>, Error> {
         package::build(self, &MemoryStorage::default())?.key_package().tls_serialize_detached().map_err(Error::mls)
+    }
+
+    /// The signature with which `keys.bind` binds the device to a session.
+    pub fn sign_session(&self, session: u64) -> [u8; 64] {
+        sign(&self.signer.0, "session", &session.to_be_bytes())
     }
 
     /// The bytes to store. They are secret.

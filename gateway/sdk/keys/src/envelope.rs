@@ -10,84 +10,25 @@
 //!
 //! Invariant: opening an envelope changes no state, so messages open in any order, and any number of times.
 
-use std::fmt;
-
 use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
-use skein_ids::{ClientMsgId, ConversationId, UserId};
+use skein_key_formats::require;
+use skein_key_formats::primitives::{Fields, VERSION};
 
-use crate::error::require;
-use crate::primitives::{Fields, VERSION, derive, random, sign, verify};
-use crate::{Credential, Device, DeviceId, Error, Key, KeyId};
+use crate::secret::{derive, random};
+use crate::{Device, DeviceId, Error, Key, KeyId, Origin, SignedMessage};
 
 /// The version and the key id.
 const ASSOCIATED_BYTES: usize = 17;
-
-/// The fields of a message's record that its signature covers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Origin {
-    /// The conversation.
-    pub conversation: ConversationId,
-    /// The sender.
-    pub sender: UserId,
-    /// The message's id, also in an edit of it.
-    pub client_msg_id: ClientMsgId,
-}
-
-impl Origin {
-    /// Names a message.
-    pub fn new(conversation: ConversationId, sender: UserId, client_msg_id: ClientMsgId) -> Origin {
-        Origin { conversation, sender, client_msg_id }
-    }
-}
-
-/// A decrypted message with its signature, which can be verified without the key.
-#[derive(Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct SignedMessage {
-    /// The device that wrote it.
-    pub device: Credential,
-    /// The key under which it was sent.
-    pub key: KeyId,
-    /// 0, or in an edit a higher number than in the version before.
-    pub revision: u64,
-    /// The kind, content and extras.
-    pub payload: Vec<u8>,
-    /// The device's signature.
-    pub signature: [u8; 64],
-}
-
-impl SignedMessage {
-    /// Checks that a device of the sender wrote this as that message.
-    pub fn verify(&self, origin: Origin) -> Result<(), Error> {
-        check_author(&self.device, origin)?;
-        let signed = signed_bytes(origin, self.key, self.revision, &self.payload);
-        verify(&self.device.device_key, "message", &signed, &self.signature)
-    }
-}
-
-impl fmt::Debug for SignedMessage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SignedMessage").field("device", &self.device).field("key", &self.key).finish_non_exhaustive()
-    }
-}
-
-impl KeyId {
-    /// The key that opens an envelope.
-    pub fn of_envelope(envelope: &[u8]) -> Result<KeyId, Error> {
-        Fields::versioned("message", envelope)?.take().map(KeyId)
-    }
-}
 
 impl Key {
     /// Signs and encrypts a message, or with a `revision` above 0 an edit. Returns its envelope.
     pub fn seal(&self, device: &Device, origin: Origin, revision: u64, payload: &[u8]) -> Result<Vec<u8>, Error> {
         let (id, key) = (device.id(), self.id());
         self.check_conversation(origin)?;
-        check_author(self.devices.get(&id).ok_or(Error::NotIncluded)?, origin)?;
+        origin.check_author(self.devices.get(&id).ok_or(Error::NotIncluded)?)?;
         require(!self.is_shared, "a shared key only opens messages")?;
-        let signature = sign(&device.signer.0, "message", &signed_bytes(origin, key, revision, payload));
+        let signature = SignedMessage::sign(&device.signer.0, origin, key, revision, payload);
         Ok(self.encrypt([&id.0[..], &signature, &revision.to_be_bytes(), payload].concat()))
     }
 
@@ -99,7 +40,7 @@ impl Key {
         let device = self.devices.get(&DeviceId(fields.take()?));
         let device = *device.ok_or(Error::BrokenRule("a message is from a device of its key"))?;
         let (signature, revision) = (fields.take()?, u64::from_be_bytes(fields.take()?));
-        let message = SignedMessage { device, key: self.id(), revision, payload: fields.rest.into(), signature };
+        let message = SignedMessage::new(device, self.id(), signature, revision, fields.rest);
         message.verify(origin).map(|()| message)
     }
 
@@ -126,18 +67,10 @@ impl Key {
     }
 }
 
-fn check_author(device: &Credential, origin: Origin) -> Result<(), Error> {
-    require(device.user == origin.sender, "a message is from a device of its sender")?;
-    require(!device.is_recovery(), "a recovery device only reads")
-}
-
-fn signed_bytes(origin: Origin, key: KeyId, revision: u64, payload: &[u8]) -> Vec<u8> {
-    let (sender, id) = (origin.sender.0.to_be_bytes(), origin.client_msg_id.0.to_be_bytes());
-    [&origin.conversation.to_bytes()[..], &sender, &id, &key.0, &revision.to_be_bytes(), payload].concat()
-}
-
 #[cfg(test)]
 mod tests {
+    use skein_ids::{ClientMsgId, ConversationId, UserId};
+
     use super::*;
     use crate::{KeyLog, RecoveryKey, Roster};
 
@@ -151,7 +84,7 @@ mod tests {
         let entry = log.propose(&ben, &roster).unwrap();
         let key = log.apply(&ben, &entry).unwrap();
 
-        let signature = sign(&ben.signer.0, "message", &signed_bytes(origin, key.id(), 0, b"forged"));
+        let signature = SignedMessage::sign(&ben.signer.0, origin, key.id(), 0, b"forged");
         let forge = |named: &Device| key.encrypt([&named.id().0[..], &signature, &[0; 8], b"forged"].concat());
         assert_eq!(key.open(origin, &forge(&ann)), Err(Error::BadSignature("message")));
         assert_eq!(key.open(origin, &forge(&ben)), Err(Error::BrokenRule("a message is from a device of its sender")));

@@ -7,9 +7,10 @@ use std::fmt;
 use aes_gcm::aead::stream::{NewStream, StreamBE32, StreamPrimitive};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use sha2::{Digest, Sha256};
+use skein_key_formats::primitives::{Fields};
 
 use crate::Error;
-use crate::primitives::{Fields, Secret, random};
+use crate::secret::{Secret, random};
 
 const CHUNK_BYTES: usize = 65_536;
 const TAG_BYTES: usize = 16;

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use skein_ids::{ConversationName, UserId};
+use skein_key_formats::require;
+use skein_key_formats::primitives::{Fields};
 
-use crate::error::require;
-use crate::primitives::{Fields, Secret, derive};
+use crate::secret::{Secret, derive};
 use crate::{Credential, DeviceId, Error, Header, Identity, KeyId, Roster};
 
 /// 250 members, each with 10 devices and a recovery device.

@@ -9,11 +9,11 @@ use std::collections::HashSet;
 
 use prost::Message;
 use skein_ids::ConversationId;
+use skein_key_formats::require;
+use skein_key_formats::primitives::{Fields};
 
-use crate::error::require;
 use crate::group::{Epoch, Group, PART_BYTES_MAX};
 use crate::key::{Devices, check_of};
-use crate::primitives::Fields;
 use crate::{Device, Entry, Error, Header, Key, Roster};
 
 /// Bounds the entries that a device must replay to reach a key, and that trimming must keep.
@@ -68,7 +68,7 @@ impl KeyLog {
             return Err(Error::NotIncluded);
         }
         let (conversation, parent) = (self.conversation, roster.newest);
-        let header = Header { is_restart: false, conversation, parent, roster: roster.digest(), check: [0; 32] };
+        let header = Header::new(conversation, parent, roster.digest());
         let fits = |own: &Header| {
             (own.parent, own.roster) == (parent, header.roster) && (own.is_restart || roster.accepts_commit)
         };
@@ -77,7 +77,7 @@ impl KeyLog {
         }
         let (entry, state) = match self.commit(device, roster, header) {
             Err(Error::MissingPackages(devices)) => return Err(Error::MissingPackages(devices)),
-            made => made.or_else(|_| restart(device, roster, Header { is_restart: true, ..header }))?,
+            made => made.or_else(|_| restart(device, roster, header))?,
         };
         self.proposals.drain(..(self.proposals.len() + 1).saturating_sub(PROPOSALS_MAX));
         self.proposals.push((entry.clone(), state));
@@ -116,7 +116,8 @@ impl KeyLog {
     }
 }
 
-fn restart(device: &Device, roster: &Roster, header: Header) -> Result<(Entry, State), Error> {
+fn restart(device: &Device, roster: &Roster, mut header: Header) -> Result<(Entry, State), Error> {
+    header.is_restart = true;
     let usable = Vec::from_iter(roster.check_packages(&roster.devices)?.into_iter().flatten());
     let others = usable.iter().filter(|package| package.credential != *device.credential());
     let mut epoch = Epoch::create(device, &header.place())?;
@@ -135,12 +136,12 @@ impl State {
     /// Completes the header of the device's own entry.
     fn with_entry(
         epoch: Epoch,
-        header: Header,
+        mut header: Header,
         (commit, welcome): (Vec<u8>, Vec<u8>),
         verified: &Devices,
     ) -> Result<(Entry, State), Error> {
         let devices = epoch.devices(Some(verified))?;
-        let header = Header { check: check_of(&epoch.secret(header.conversation)?, &devices), ..header };
+        header.check = check_of(&epoch.secret(header.conversation)?, &devices);
         Ok((Entry { header, commit, welcome }, State::of(epoch, header, Some(&devices))?))
     }
 }

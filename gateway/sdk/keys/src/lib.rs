@@ -27,30 +27,26 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod credential;
 mod device;
 mod entry;
 mod envelope;
-mod error;
 mod file;
 mod group;
 mod key;
 mod key_log;
 mod package;
-mod primitives;
 mod recovery_key;
 mod roster;
+mod secret;
 mod share;
 mod trust;
 
-pub use credential::{Credential, DeviceId, Identity};
 pub use device::Device;
-pub use entry::{Entry, Header, KeyId};
-pub use envelope::{Origin, SignedMessage};
-pub use error::Error;
+pub use entry::Entry;
 pub use file::FileKey;
 pub use key::Key;
 pub use key_log::KeyLog;
 pub use recovery_key::RecoveryKey;
 pub use roster::Roster;
+pub use skein_key_formats::{Credential, DeviceId, Error, Header, Identity, KeyId, Origin, SignedMessage};
 pub use trust::{Pin, Trust, safety_number};

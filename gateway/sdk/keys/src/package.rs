@@ -14,9 +14,9 @@ use openmls::treesync::LeafNodeSource;
 use openmls_rust_crypto::{MemoryStorage, RustCrypto};
 use openmls_traits::OpenMlsProvider;
 use openmls_traits::random::OpenMlsRand;
+use skein_key_formats::require;
 
-use crate::error::require;
-use crate::primitives::Secret;
+use crate::secret::{Secret};
 use crate::{Credential, Device, Error};
 
 pub(crate) const SUITE: Ciphersuite = Ciphersuite::MLS_128_DHKEMX25519_AES128GCM_SHA256_Ed25519;

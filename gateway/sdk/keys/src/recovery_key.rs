@@ -6,11 +6,11 @@ use std::str::FromStr;
 use ed25519_dalek::SigningKey;
 use skein_ids::UserId;
 use zeroize::Zeroizing;
+use skein_key_formats::require;
+use skein_key_formats::primitives::{hash};
 
-use crate::credential::RECOVERY_SERIAL;
-use crate::error::require;
-use crate::primitives::{derive, hash, random};
-use crate::{Device, Error, Identity};
+use crate::secret::{derive, random};
+use crate::{Credential, Device, Error, Identity};
 
 /// Crockford's base 32, which has no letters that look alike.
 const ALPHABET: &[u8; 32] = b"0123456789ABCDEFGHJKMNPQRSTVWXYZ";
@@ -35,14 +35,14 @@ impl RecoveryKey {
 
     /// Makes a new device. `serial` is the account's `next_serial`.
     pub fn enroll(&self, user: UserId, serial: u32) -> Result<Device, Error> {
-        require(serial != RECOVERY_SERIAL, "a device's serial is at least 1")?;
+        require(serial != Credential::RECOVERY_SERIAL, "a device's serial is at least 1")?;
         Ok(Device::certify(Zeroizing::new(random()), &self.identity_key(user), user, serial))
     }
 
     /// The device that is in every key of this identity.
     pub fn recovery_device(&self, user: UserId) -> Device {
         let seed = derive(&*self.0, "recovery device", &user.0.to_be_bytes());
-        Device::certify(seed, &self.identity_key(user), user, RECOVERY_SERIAL)
+        Device::certify(seed, &self.identity_key(user), user, Credential::RECOVERY_SERIAL)
     }
 
     /// The written form, which [`str::parse`] reads.

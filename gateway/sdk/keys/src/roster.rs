@@ -1,8 +1,8 @@
 //! The devices that the server lists for a conversation, and their packages.
 
 use std::collections::{HashMap, HashSet};
+use skein_key_formats::require;
 
-use crate::error::require;
 use crate::package::Package;
 use crate::{DeviceId, Error, KeyId};
 

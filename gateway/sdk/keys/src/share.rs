@@ -5,10 +5,10 @@
 use openmls::prelude::{HpkeCiphertext, OpenMlsCrypto};
 use openmls_rust_crypto::RustCrypto;
 use zeroize::Zeroizing;
+use skein_key_formats::primitives::{Fields, labeled};
 
 use crate::key::read_secret_and_credentials;
 use crate::package::{Package, SUITE};
-use crate::primitives::{Fields, labeled};
 use crate::{Credential, Device, Error, Header, Key, Pin};
 
 impl Key {

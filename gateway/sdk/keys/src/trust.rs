@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use skein_ids::UserId;
+use skein_key_formats::primitives::{hash};
 
-use crate::primitives::hash;
 use crate::{Credential, Identity, Key};
 
 /// The identity and the devices that a device expects of a user.

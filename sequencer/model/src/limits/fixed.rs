@@ -102,6 +102,17 @@ fixed_limits! {
     user_rings: 20, "calls a minute", "rate_limited";
     call_signal_bytes: 32_768, "bytes", "too_long";
     user_call_signals: 50, "signals a second", "rate_limited";
+    encrypted_members: 250, "members", "limit_reached";
+    encrypted_joins: 10, "joins of a user to a group an hour", "rate_limited";
+    enrolled_devices: 10, "devices", "the least recently used device is removed";
+    user_enrolments: 20, "enrolments an hour", "rate_limited";
+    key_package_bytes: 1024, "bytes", "too_long";
+    key_users: 50, "users", "too_many";
+    key_piece_bytes: 32_768, "bytes", "too_long";
+    key_pieces: 128, "pieces", "too_long";
+    member_key_entries: 4, "entries between two changes", "limit_reached";
+    member_key_items: 60, "entries, asks and shares a minute", "rate_limited";
+    member_key_pieces: 1024, "pieces a minute", "rate_limited";
     page_members: 1000, "members", AT_PAGE_LIMIT_TEXT;
     page_readers: 1000, "members", AT_PAGE_LIMIT_TEXT;
     page_reactors: 500, "members", AT_PAGE_LIMIT_TEXT;

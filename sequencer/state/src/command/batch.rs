@@ -420,6 +420,11 @@ impl<'a> SendView<'a> {
         self.body.len()
     }
 
+    /// The message's body.
+    pub(crate) fn content(&self) -> &'a [u8] {
+        self.body
+    }
+
     /// The root of the thread in which the message is a reply.
     pub(crate) fn thread(&self) -> Option<SeqId> {
         ThreadedExtras::root_of(self.kind(), self.body)

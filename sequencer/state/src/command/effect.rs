@@ -137,6 +137,14 @@ pub enum Effect {
         /// Whether the account has the id now.
         is_held: bool,
     },
+    /// Tells a conversation that watched an account that its enrolled devices have changed.
+    #[doc(hidden)]
+    DevicesChanged {
+        /// The conversation.
+        conversation: ConversationId,
+        /// The account.
+        user: UserId,
+    },
 }
 
 layouts! {
@@ -166,6 +174,9 @@ layouts! {
     since EIGHTH {
         214 => Effect::ExternalIdChanged { user, is_held, key };
     }
+    since ELEVENTH {
+        105 => Effect::DevicesChanged { conversation, user };
+    }
 }
 
 impl ListItem for Effect {
@@ -188,7 +199,7 @@ impl Effect {
             Effect::ConfirmName { name, .. }
             | Effect::HoldName { name, .. }
             | Effect::ExternalIdChanged { key: name, .. } => name_home(name),
-            Effect::GrantDirect { conversation, .. } => *conversation,
+            Effect::GrantDirect { conversation, .. } | Effect::DevicesChanged { conversation, .. } => *conversation,
             Effect::Befriended(change) | Effect::BefriendedInVain(change) => ConversationId::system(change.user),
             Effect::TokenClaimed(held) | Effect::TokenFreed(held) => PushTokensRow::place(&held.token),
             Effect::TokenTaken(held) => ConversationId::system(held.user),

@@ -27,6 +27,7 @@ mod call;
 mod cluster;
 mod contact;
 mod effect;
+mod encryption;
 mod follower;
 mod group;
 mod import;
@@ -55,6 +56,8 @@ pub use call::{CallChange, ChangeCall, StartCall};
 pub use cluster::MapStep;
 pub use contact::{Befriended, ContactChange};
 pub use effect::Effect;
+#[doc(hidden)]
+pub use encryption::{ChangeKeys, DeviceStep, ItemData, KeysChange};
 pub use follower::{Follow, Woken};
 pub use group::{BanTerms, GroupBan, GroupChange, GroupEdit, RoomEdit};
 pub use import::{Import, ImportedRecord};
@@ -285,6 +288,12 @@ pub enum Command {
     /// Answers or ends a call, or keeps it alive.
     #[doc(hidden)]
     ChangeCall(Box<ChangeCall>),
+    /// Changes the devices that an account has enrolled for encryption.
+    #[doc(hidden)]
+    Device(Box<DeviceStep>),
+    /// Changes a conversation's keys.
+    #[doc(hidden)]
+    ChangeKeys(Box<ChangeKeys>),
     /// Removes the bodies of all messages that a user sent in this shard before this command.
     Erase {
         /// The user.
@@ -408,11 +417,13 @@ layouts! {
         234 => Command::EndStream(message);
     }
     since ELEVENTH {
+        104 => Command::ChangeKeys(change);
         221 => Command::StartCall(start);
         222 => Command::ChangeCall(change);
     }
     nested Backend(Box<BackendStep>);
     nested Bot(Box<BotStep>);
+    nested Device(Box<DeviceStep>);
     nested GroupBan(Box<GroupBan>);
     nested GroupChange(GroupChange);
     nested GroupEdit(Box<GroupEdit>);

@@ -11,6 +11,7 @@ mod cluster;
 pub(crate) mod codec;
 mod contact;
 mod conversation;
+mod encryption;
 mod group;
 mod key;
 mod macros;
@@ -43,6 +44,12 @@ pub use conversation::call::{CallDevice, OpenCall};
 pub use conversation::daily_count::DailyCount;
 pub use conversation::upkeep::{Floor, Importing, Recalled, Upkeep};
 pub use conversation::{ConversationRow, DirectRow, GroupRow};
+#[doc(hidden)]
+pub use encryption::identity::{DeviceKeys, EnrolledDevice, IdentityRow};
+#[doc(hidden)]
+pub use encryption::key_log::{KeyLogItem, KeyLogItemKind, KeyLogRow};
+#[doc(hidden)]
+pub use encryption::keys::Encryption;
 pub use group::ban::{Ban, BanRow};
 pub use group::extra::GroupExtra;
 pub use group::links::JoinLink;

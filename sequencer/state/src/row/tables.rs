@@ -14,10 +14,10 @@ use crate::row::{RedactionTarget, ReportKey};
 tables! {
     /// A conversation.
     1 => conversations: Conversation(id: ConversationId) -> ConversationRow,
-        digest 0, cache 80, parts 1024, text true;
+        digest 0, cache 77, parts 1024, text true;
     /// A member's row.
     2 => members: Member(conversation: ConversationId, user: UserId) -> MemberRow,
-        digest 1, cache 75, parts 1024, text true;
+        digest 1, cache 72, parts 1024, text true;
     /// An account.
     3 => users: User(id: UserId) -> UserRow,
         digest 2, cache 32, parts 256, text true;
@@ -119,4 +119,12 @@ tables! {
     #[doc(hidden)]
     54 => watchers: Watcher(group: ConversationId, user: UserId) -> WatcherRow,
         digest 54, cache 1, parts 256, text false;
+    /// An account's identity and devices. It is stored on the shard that holds the account.
+    #[doc(hidden)]
+    55 => identities: Identity(user: UserId) -> IdentityRow,
+        digest 55, cache 4, parts 256, text false;
+    /// An item of an encrypted conversation's key log, or a piece of its data.
+    #[doc(hidden)]
+    56 => key_logs: KeyLog(conversation: ConversationId, number: u64, piece: u8) -> KeyLogRow,
+        digest 56, cache 2, parts 64, text false;
 }

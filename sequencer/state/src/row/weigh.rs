@@ -1,7 +1,7 @@
 //! Estimates the heap memory that each kind of row owns.
 
 use crate::row::{
-    BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, InboxRow, MediaPage, MediaRow, MemberRow, NameRow,
+    BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, IdentityRow, InboxRow, KeyLogItemKind, KeyLogRow, MediaPage, MediaRow, MemberRow, NameRow,
     PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow,
     UserRow, UserShardsRow, WatcherRow,
 };
@@ -15,7 +15,10 @@ impl Weigh for ConversationRow {
             let drafts = upkeep.drafts.iter().map(|draft| size_of_val(draft) + draft.1.len()).sum::<usize>();
             let lists = size_of_val(&upkeep.recalled[..]) + size_of_val(&upkeep.lifetimes[..]);
             let former = upkeep.first_name.as_ref().map_or(0, String::len) + size_of_val(&upkeep.former_inviters[..]);
-            size_of_val(&**upkeep) + lists + drafts + former + upkeep.call.as_deref().map_or(0, size_of_val)
+            let keys = self.encryption().map_or(0, |keys| {
+                size_of_val(keys) + size_of_val(&keys.valid[..]) + size_of_val(&keys.authors[..])
+            });
+            size_of_val(&**upkeep) + lists + drafts + former + keys + upkeep.call.as_deref().map_or(0, size_of_val)
         });
         group + settings + upkeep
     }
@@ -137,6 +140,26 @@ impl Weigh for ThreadRow {
 impl Weigh for WatcherRow {
     fn heap_bytes(&self) -> usize {
         0
+    }
+}
+
+impl Weigh for IdentityRow {
+    fn heap_bytes(&self) -> usize {
+        let devices = self.devices.iter().map(|device| size_of_val(device) + device.keys.package.len());
+        size_of_val(&self.identities[..]) + devices.sum::<usize>() + size_of_val(&self.watchers[..])
+    }
+}
+
+impl Weigh for KeyLogRow {
+    fn heap_bytes(&self) -> usize {
+        match self {
+            KeyLogRow::Empty => 0,
+            KeyLogRow::Piece { bytes, .. } => bytes.len(),
+            KeyLogRow::Item(item) => match &item.kind {
+                KeyLogItemKind::Ask { excluded, .. } => size_of_val(&**item) + size_of_val(&excluded[..]),
+                _ => size_of_val(&**item),
+            },
+        }
     }
 }
 

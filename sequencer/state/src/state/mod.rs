@@ -18,6 +18,7 @@
 //! | `push` | Push tokens and log followers |
 //! | `split` | The retirement of a shard, and the new table at the other shards |
 //! | `import` | Accounts and conversations that keep their original ids, seq_ids and times |
+//! | `encryption` | Identities, devices, key logs, and the keys under which messages are accepted |
 //! | `engine` | What they share: dispatch, deduplication, effects, read views, sealing and eviction of rows |
 //!
 //! Invariants: replicas that applied the same entries are equal in everything that the state digest (hash) covers,
@@ -32,6 +33,7 @@ mod contact;
 mod conversation;
 #[doc(hidden)]
 pub mod engine;
+mod encryption;
 mod group;
 mod import;
 mod media;
@@ -91,6 +93,8 @@ pub use crate::row::{
 pub use crate::row::{CallDevice, OpenCall, OpenCalls};
 #[doc(hidden)]
 pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow, SeqPage, ThreadReply, ThreadRow};
+#[doc(hidden)]
+pub use crate::row::{DeviceKeys, Encryption, EnrolledDevice, IdentityRow, KeyLogItem, KeyLogItemKind, KeyLogRow};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};

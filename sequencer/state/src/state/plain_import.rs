@@ -148,6 +148,7 @@ impl ShardState {
         if record.follows != last_key || ![SeqId(0), next].contains(&record.seq) {
             return Err(Refusal::Retry);
         }
+        row.map_or(Ok(()), |row| row.check_not_encrypted())?;
         let creates = matches!(record.content, PlainContent::Create { .. });
         match (key.conversation.name(), row) {
             (Some(ConversationName::Group(_)), None) if creates => {}

@@ -314,6 +314,11 @@ impl UserRow {
         self.uses().iter().find(|one| one.has(id))
     }
 
+    /// The id of the session that has this id, or a token with this id.
+    pub(crate) fn session_of(&self, id: u64) -> u64 {
+        self.session_use(id).map_or(id, |known| known.session)
+    }
+
     /// Whether `session` is a minted session that still gets notifications.
     pub(crate) fn notifies_minted(&self, session: u64, now: TimeMs) -> bool {
         self.uses().iter().any(|one| one.is_minted() && one.session == session && one.notified_until() > now)

@@ -43,6 +43,7 @@ const PART_THREAD_ROOTS: u8 = 21;
 const PART_ROOM: u8 = 22;
 const PART_EARLIER_PERIODS: u8 = 23;
 const PART_CALL: u8 = 24;
+const PART_ENCRYPTION: u8 = 25;
 
 impl StateRow for ConversationRow {
     fn put(&self, out: &mut BytesMut) {
@@ -167,6 +168,10 @@ impl StateRow for ConversationRow {
             out.u8(PART_CALL);
             out.field(call);
         }
+        if let Some(keys) = self.encryption() {
+            out.u8(PART_ENCRYPTION);
+            out.field(keys);
+        }
         out.u8(0);
     }
 
@@ -225,6 +230,9 @@ impl StateRow for ConversationRow {
                     Arc::make_mut(self.settings.get_or_insert_default()).room.earlier = read_earlier_periods(f)?;
                 }
                 PART_CALL if self.has_version_2_fields() => self.optional_state_mut().call = Some(f.field()?),
+                PART_ENCRYPTION if self.has_version_2_fields() => {
+                    self.optional_state_mut().encryption = Some(f.field()?);
+                }
                 _ => return f.expected("a known tag for an optional part of a conversation row"),
             }
             before = part;

@@ -7,6 +7,7 @@ mod clock;
 mod cluster;
 mod contact;
 mod conversation;
+mod encryption;
 mod group;
 mod key;
 mod media;

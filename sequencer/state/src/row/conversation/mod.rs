@@ -38,7 +38,8 @@ pub struct ConversationRow {
 impl ConversationRow {
     /// The lowest data format version (level) in which this row can be stored.
     pub(crate) fn level(&self) -> Level {
-        if self.thread_roots().is_some() || self.stored_room().is_some() || self.call().is_some() {
+        let has_room_or_threads = self.thread_roots().is_some() || self.stored_room().is_some();
+        if has_room_or_threads || self.call().is_some() || self.encryption().is_some() {
             return Level::ELEVENTH;
         }
         if self.last_imported_key() != 0 {

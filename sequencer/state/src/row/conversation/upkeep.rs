@@ -1,5 +1,5 @@
 //! Optional state that few conversations need: trims, recalls, edited messages, threads, retention, message lifetimes,
-//! import progress, drafts and calls in 1:1 conversations, and data that a group stores for its former members.
+//! import progress, keys, drafts and calls in 1:1 conversations, and data that a group stores for its former members.
 //!
 //! Invariants: a removal never changes seq_ids or ordinals (the running message counts used for unread totals).
 //! Recalled messages are listed in ascending order, and all lie above the trim point (the "floor"). From format level 8,
@@ -13,7 +13,7 @@ use logstore::Lifetime;
 use logstore::id::{LogIndex, Ordinal, SeqId, TimeMs, UserId};
 use skein_model::{FIXED_LIMITS, ImportId, Retention};
 
-use crate::row::{DailyCount, DirectRow, GroupSettings, OpenCall, PagedSeqs};
+use crate::row::{DailyCount, DirectRow, Encryption, GroupSettings, OpenCall, PagedSeqs};
 
 /// The optional parts of a conversation's state, such as its trim point, recalled messages and retention policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -56,6 +56,9 @@ pub struct Upkeep {
     /// The open call of a 1:1. Only at format level 11 and above.
     #[doc(hidden)]
     pub call: Option<Box<OpenCall>>,
+    /// The keys of an encrypted conversation. Only at format level 11 and above.
+    #[doc(hidden)]
+    pub encryption: Option<Box<Encryption>>,
 }
 
 /// Fields added in later format levels are left out of the hash while they are unset. Rows written at earlier levels
@@ -77,6 +80,7 @@ impl Hash for Upkeep {
             last_imported_key,
             thread_roots,
             call,
+            encryption,
         } = self;
         (floor, recalled, retention, import, changed, lifetimes, drafts).hash(hasher);
         if self.has_level_3_fields() {
@@ -93,6 +97,9 @@ impl Hash for Upkeep {
         }
         if call.is_some() {
             call.hash(hasher);
+        }
+        if encryption.is_some() {
+            encryption.hash(hasher);
         }
     }
 }

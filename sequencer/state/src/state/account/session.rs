@@ -84,6 +84,7 @@ impl ShardState {
             // An old refresh secret was reused, so two parties hold this session and one of them has stolen it. Notify
             // all of the user's devices, so that both parties are told.
             self.notify_own_devices(user, UserId(0), out);
+            self.remove_devices(user, |device| device.session == session, out);
         }
         Err(Refusal::SessionOver)
     }
@@ -129,6 +130,7 @@ impl ShardState {
     fn sign_out_one(&mut self, user: UserId, id: u64, used: TimeMs, out: &mut Applied) -> Result<(), Refusal> {
         let (before, confirmed) = (self.account(user)?.clone(), self.own.confirmed_time());
         self.account_mut(user)?.end_session(id, confirmed);
+        self.remove_devices(user, |device| device.session == before.session_of(id), out);
         if self.tracks_session_use() {
             let known = before.session_use(id);
             let is_own = |token: &PushToken| token.session == known.map_or(id, |known| known.session);
@@ -150,7 +152,8 @@ impl ShardState {
         if tracks_use {
             row.keep_only_access_of(id);
         }
-        let kept = row.session_use(id).map_or(id, |known| known.session);
+        let kept = row.session_of(id);
+        self.remove_devices(user, |device| device.session == 0 || device.session != kept, out);
         self.drop_tokens(user, |token| token.session == 0 || (tracks_use && token.session != kept), out);
         Ok(())
     }

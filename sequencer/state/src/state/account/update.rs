@@ -84,6 +84,7 @@ impl ShardState {
         if !standing.is_there() {
             self.end_all_friendships(user, out)?;
             self.free_external_id(user, out);
+            self.remove_identity(user, out);
             self.drop_tokens(user, |_| true, out);
         }
         if standing != AccountStatus::Good {

@@ -181,6 +181,8 @@ impl ShardState {
             Command::EndStream(message) => self.end_stream(message),
             Command::StartCall(start) => self.start_call(&start, offset, out),
             Command::ChangeCall(change) => self.change_call(&change, offset, out),
+            Command::Device(step) => self.apply_device_command(*step, out),
+            Command::ChangeKeys(change) => self.change_keys(&change, offset, out),
             Command::Erase { user } => self.begin_user_erasure(user, out.index),
             Command::Erased { user, upto } => Ok(self.finish_user_erasure(user, upto)),
             Command::Redact(step) => Ok(self.redact(*step, out.index)),

@@ -205,6 +205,7 @@ impl ShardState {
             Effect::TokenTaken(held) => self.on_push_token_reassigned(&held),
             Effect::BotOwned { bot, owner, rests } => self.record_bot_owner(bot, owner, rests, out),
             Effect::BotGone { bot, owner } => self.remove_owned_bot(bot, owner, out),
+            Effect::DevicesChanged { conversation, user } => self.invalidate_keys(conversation, &[user]),
             Effect::Placed { user, shard } => self.record_place(user, shard, out),
             Effect::OfGroup { news, user, by, group, name } => {
                 self.notify_of_invite_or_join_request(news, (user, by), group, name, out)

@@ -8,10 +8,10 @@ use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use skein_model::ThreadedExtras;
 
 use super::member_index::direct_conversation_users;
-use crate::row::{AuditLog, Key, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage};
+use crate::row::{AuditLog, Key, KeyLogRow, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage};
 use crate::state::claimed;
 use crate::{
-    BackendStep, Command, Effect, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, PersonalChange,
+    BackendStep, ChangeKeys, Command, DeviceStep, Effect, ItemData, KeysChange, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, PersonalChange,
     PlainContent, PlainRecord, PlainStep, Redaction,
 };
 
@@ -25,7 +25,11 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             keys_of_watcher(send.conversation, send.sender, touch);
         }
         Command::ClaimName { name, looks, .. } => touch(Key::Name(claimed(name, looks).to_owned())),
-        Command::OpenSession { user, .. } | Command::RotateSession { user, .. } => keys_of_user(*user, &[], touch),
+        Command::OpenSession { user, .. } => keys_of_user(*user, &[], touch),
+        Command::RotateSession { user, .. } => {
+            keys_of_user(*user, &[], touch);
+            touch(Key::Identity(*user));
+        }
         Command::OpenDirect { initiator, peer } => {
             touch(Key::User(*initiator));
             touch(Key::Relation(*initiator, *peer));
@@ -95,6 +99,8 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::CountReactions(count) => keys_of_edit_or_reaction(count.conversation, count.actor, count.seq, touch),
         Command::StartCall(start) => touch(Key::Conversation(start.conversation)),
         Command::ChangeCall(call) => keys_of_edit_or_reaction(call.conversation, call.caller, call.seq, touch),
+        Command::Device(step) => keys_of_device_step(step, touch),
+        Command::ChangeKeys(change) => keys_of_key_change(change, touch),
         Command::Import(step) => keys_of_import(step, touch),
         Command::People(people) => keys_of_account_command(people, touch),
         Command::Personal(change) => {
@@ -200,6 +206,30 @@ fn keys_of_recall(conversation: ConversationId, actor: UserId, seq: SeqId, touch
     (0..ReactorsRow::PARTS).for_each(|part| touch(Key::Reactors(conversation, seq, part)));
 }
 
+fn keys_of_device_step(step: &DeviceStep, touch: &mut impl FnMut(Key)) {
+    let users = match step {
+        DeviceStep::Enroll { user, .. } | DeviceStep::Bind { user, .. } | DeviceStep::Remove { user, .. } => {
+            std::slice::from_ref(user)
+        }
+        DeviceStep::Watch { users, .. } => users,
+    };
+    users.iter().flat_map(|user| [Key::User(*user), Key::Identity(*user)]).for_each(touch);
+}
+
+/// A new item's rows are not listed: their number follows from the state, and they are written without being read.
+fn keys_of_key_change(command: &ChangeKeys, touch: &mut impl FnMut(Key)) {
+    let ChangeKeys { conversation, author, .. } = *command;
+    let uploaded = |data: &ItemData| (1..=data.uploaded).map(|piece| KeyLogRow::upload_key(conversation, author, piece));
+    touch(Key::Conversation(conversation));
+    touch(Key::Member(conversation, author));
+    match &command.change {
+        KeysChange::Encrypt | KeysChange::Ask { .. } | KeysChange::Trim { .. } => {}
+        KeysChange::Upload { piece, .. } => touch(KeyLogRow::upload_key(conversation, author, *piece)),
+        KeysChange::Commit { data, .. } => uploaded(data).for_each(touch),
+        KeysChange::Share { ask, data } => uploaded(data).chain([Key::KeyLog(conversation, *ask, 0)]).for_each(touch),
+    }
+}
+
 fn keys_of_moderation(step: &ModerationStep, touch: &mut impl FnMut(Key)) {
     match *step {
         ModerationStep::File { ref report, .. } => {
@@ -262,6 +292,7 @@ fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
         People::SignOut { user, .. } | People::SetPassword { user, .. } | People::SetStanding { user, .. } => {
             keys_of_user(*user, &[], touch);
             touch(Key::PushTokens(ConversationId::system(*user)));
+            touch(Key::Identity(*user));
         }
         People::UseSession { user, .. } => {
             touch(Key::User(*user));
@@ -412,6 +443,7 @@ fn keys_of_effect(effect: &Effect, touch: &mut impl FnMut(Key)) {
             touch(Key::PushTokens(PushTokensRow::place(&held.token)));
         }
         Effect::TokenTaken(held) => touch(Key::PushTokens(ConversationId::system(held.user))),
+        Effect::DevicesChanged { conversation, .. } => touch(Key::Conversation(*conversation)),
         Effect::Placed { user, .. } => touch(Key::UserShards(*user)),
         Effect::GrantDirect { conversation, .. } => {
             touch(Key::Conversation(*conversation));

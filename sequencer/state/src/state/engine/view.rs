@@ -22,7 +22,7 @@ use smallvec::SmallVec;
 use super::member_index::direct_conversation_users;
 use super::tables::TableRow;
 use crate::row::{
-    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, ExternalIdRow, InboxRow, Key, MediaPage,
+    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, EnrolledDevice, ExternalIdRow, IdentityRow, InboxRow, Key, KeyLogRow, MediaPage,
     MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey,
     ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, ThreadRow, UploadsRow, UserRow, UserShardsRow,
 };
@@ -300,6 +300,26 @@ impl<'a> StateView<'a> {
     #[doc(hidden)]
     pub fn thread_page(&self, conversation: ConversationId, root: SeqId, page: u32) -> Option<&'a ThreadRow> {
         self.get(&self.state.tables.threads, &(conversation, root, page))
+    }
+
+    /// An account's identity and devices, if this shard stores the account.
+    #[doc(hidden)]
+    pub fn identity(&self, user: UserId) -> Option<&'a IdentityRow> {
+        self.get(&self.state.tables.identities, &user)
+    }
+
+    /// The device that is bound to the session, or to the session of the minted token, with this id.
+    #[doc(hidden)]
+    pub fn bound_device(&self, user: UserId, id: u64) -> Option<&'a EnrolledDevice> {
+        let (account, row) = (self.user(user), self.identity(user));
+        let session = Some(account?.session_of(id)).filter(|session| *session != 0)?;
+        row?.devices.iter().find(|device| device.session == session)
+    }
+
+    /// An item of a conversation's key log, or with a `piece` above 0 a piece of its data.
+    #[doc(hidden)]
+    pub fn key_log_row(&self, conversation: ConversationId, number: u64, piece: u8) -> Option<&'a KeyLogRow> {
+        self.get(&self.state.tables.key_logs, &(conversation, number, piece))
     }
 
     /// The users who reacted to a message are stored in several rows. Returns the row with the number `part`.

@@ -76,6 +76,9 @@ impl ShardState {
         if after == before {
             return Ok(Outcome::Done);
         }
+        if after.settings.shows_history {
+            row.check_not_encrypted()?;
+        }
         if matches!(edit.what, GroupEdited::Invited(_) | GroupEdited::Asked) {
             // The entries that lapsed to make room were not declined, so nobody is notified of them.
             before.settings.pending.retain(|pending| after.settings.pending(pending.user).is_some());

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::signals::signals_for_change;
 use crate::row::{
-    ConversationRow, GroupExtra, GroupRow, GroupSettings, Interval, MemberRow, MembershipBody, MessageKey, Role,
+    ConversationRow, Encryption, GroupExtra, GroupRow, GroupSettings, Interval, MemberRow, MembershipBody, MessageKey, Role,
     is_valid_user_id,
 };
 use crate::state::{MEMBERS_MAX, ShardState};
@@ -97,7 +97,7 @@ impl ShardState {
         self.check_not_banned(change.group, &added)?;
         // Check the size limit only if members are added, so that members can still be removed from a group that is too
         // large because the limit was lowered.
-        if !added.is_empty() && member_count + added.len() - removed.len() > members_max(change, settings) {
+        if !added.is_empty() && member_count + added.len() - removed.len() > members_max(change, conversation) {
             return Err(Refusal::LimitReached);
         }
         if added.is_empty() && removed.is_empty() {
@@ -241,6 +241,8 @@ impl ShardState {
         }
         self.clear_announcement_confirmations(key.conversation, &body.left);
         self.update_former_members(key.conversation, body);
+        self.invalidate_keys(key.conversation, &body.joined);
+        self.invalidate_keys(key.conversation, &body.left);
         stored
     }
 
@@ -337,9 +339,10 @@ impl ShardState {
     }
 }
 
-/// The member limit for a change: the lower of the group's own limit and the limit given in the command.
-fn members_max(change: &GroupChange, settings: Option<&GroupSettings>) -> usize {
-    let by_group = settings.map_or(MEMBERS_MAX, GroupSettings::members_max);
+/// The member limit for a change: the lowest of the group's own limit, that of encryption, and the one in the command.
+fn members_max(change: &GroupChange, row: &ConversationRow) -> usize {
+    let by_settings = row.settings.as_deref().map_or(MEMBERS_MAX, GroupSettings::members_max);
+    let by_group = row.encryption().map_or(by_settings, |_| by_settings.min(Encryption::MEMBERS_MAX));
     match change.members_max {
         0 => by_group,
         most => by_group.min(most as usize),

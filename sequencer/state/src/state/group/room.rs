@@ -47,6 +47,9 @@ impl ShardState {
             self.remember_without_record(&key, asked);
             return Ok(Outcome::Done);
         }
+        if room.watching() != Watching::Nobody {
+            row.check_not_encrypted()?;
+        }
         let stored =
             self.append_generated_record(&key, RecordKind::GROUP_EDITED, asked, edit.set.encode(), offset, out);
         let row = self.tables.conversations.get_mut(&edit.group);

@@ -25,6 +25,7 @@ impl ShardState {
         if row.draft(user, member) == draft {
             return Ok(Outcome::Done);
         }
+        draft.map_or(Ok(()), |_| row.check_not_encrypted())?;
         let (draft, is_direct) = (draft.cloned(), row.direct.is_some());
         let member = self
             .tables

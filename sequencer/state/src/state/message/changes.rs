@@ -41,6 +41,8 @@ impl ShardState {
             Err(Refusal::NotMember) => self.check_watcher_may_edit(&key, edit.seq)?,
             checked => checked?,
         }
+        let row = self.conversation(key.conversation).ok_or(Refusal::NoSuchConversation)?;
+        row.check_key((edit.kind, &edit.content), self.own.history)?;
         // The editor's messages are being erased, and this code cannot tell whether this message is one of them. Ask
         // for a retry, which will find either that the message is gone or that the erasure has finished.
         if self.own.erasures.has_removed(edit.actor, LogIndex(0)) {

@@ -90,6 +90,12 @@ pub fn head_fields_of(command: &Command) -> Option<RecordHeaderFields> {
             request: change.request,
             hash: change.hash(),
         }),
+        Command::ChangeKeys(change) => Some(RecordHeaderFields {
+            kind: RecordKind::KEYS,
+            sender: change.author,
+            request: change.request,
+            hash: change.hash()?,
+        }),
         _ => None,
     }
 }

@@ -12,7 +12,7 @@ use crate::state::ShardState;
 use crate::state::engine::apply::{ValidatedRecord, append};
 use crate::state::engine::prefetch_sends::SendKeys;
 use crate::state::group::slow_mode::check_slow_mode;
-use crate::{Applied, Outcome, Refusal};
+use crate::{Applied, Level, Outcome, Refusal};
 
 /// Bytes added to each record's body size when measuring how much of a shard's data is not yet in segment files.
 pub(in crate::state) const UNSEALED_RECORD_OVERHEAD_BYTES: u64 = 72;
@@ -48,8 +48,8 @@ impl ShardState {
                 Err(Refusal::IdempotencyConflict)
             };
         }
-        // One comparison takes both kinds off the hot path: those with extras, and those that are no message.
-        if send.kind().0 >= RecordKind::EXTRAS {
+        // One comparison takes these kinds off the hot path: envelopes, those with extras, and those that are no message.
+        if send.kind() >= RecordKind::ENCRYPTED {
             return self.accept_unusual_message(send, keys, offset, out);
         }
         self.accept_message(send, keys, offset, out)
@@ -68,6 +68,11 @@ impl ShardState {
         // already stored, and deduplication must detect that first.
         if !send.kind().is_countable() {
             return Err(Refusal::Malformed);
+        }
+        let is_plain = |row: &ConversationRow| row.encryption().is_none();
+        let is_envelope = send.kind().plain() == RecordKind::ENCRYPTED && self.own.level >= Level::ELEVENTH;
+        if is_envelope && self.conversation(send.conversation()).is_some_and(is_plain) {
+            return Err(Refusal::NotEncrypted);
         }
         let root = send.thread();
         root.map_or(Ok(()), |root| self.check_thread(send.conversation(), root))?;
@@ -114,7 +119,10 @@ impl ShardState {
             return self.accept_unless_refused_to_watcher(refusal, send, keys, offset, out);
         }
         let is_paced = check_slow_mode(row, member, &self.own)?;
-        row.clear_draft(sender);
+        if row.upkeep.is_some() {
+            row.check_key((send.kind(), send.content()), self.own.history)?;
+            row.clear_draft(sender);
+        }
         let stored = append(&mut self.own, row, validated_record(send, offset), out);
         self.dedup.insert(keys.id, &key, &stored, send.body_hash());
         if is_paced {

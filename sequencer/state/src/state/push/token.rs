@@ -32,7 +32,7 @@ impl ShardState {
         let (home, now) = (ConversationId::system(new.user), self.own.confirmed_time());
         let user = self.account(new.user)?;
         // A minted token registers for its session, which outlasts the token.
-        new.session = user.session_use(new.session).map_or(new.session, |known| known.session);
+        new.session = user.session_of(new.session);
         let mut row = self.tables.tokens.get(&home).cloned().unwrap_or_default();
         let is_replaced = |old: &PushToken| old.device == new.device && old.token.is_voip() == new.token.is_voip();
         let mut gone = row.take(|old| is_replaced(old) || old.token == new.token || !old.is_awake(user, now));

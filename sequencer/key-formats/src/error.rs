@@ -1,4 +1,4 @@
-//! The crate's error type.
+//! The error type of this crate and of `skein-keys`.
 
 use std::fmt::Display;
 
@@ -32,18 +32,19 @@ pub enum Error {
     /// The device is not among those of the entry, key or roster.
     #[error("the device is not included")]
     NotIncluded,
-    /// Pass these devices' packages to [`Roster::add_package`](crate::Roster::add_package), and try again.
+    /// Pass these devices' packages to `Roster::add_package`, and try again.
     #[error("the key packages of {} devices are needed", .0.len())]
     MissingPackages(Vec<DeviceId>),
 }
 
 impl Error {
-    pub(crate) fn mls(cause: impl Display) -> Error {
+    #[doc(hidden)]
+    pub fn mls(cause: impl Display) -> Error {
         Error::Mls(cause.to_string())
     }
 }
 
 /// Fails with the `rule` unless it holds.
-pub(crate) fn require(holds: bool, rule: &'static str) -> Result<(), Error> {
+pub fn require(holds: bool, rule: &'static str) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(Error::BrokenRule(rule)) }
 }

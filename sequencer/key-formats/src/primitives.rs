@@ -1,53 +1,36 @@
 //! The functions of the protocol's notation, and the reading of fixed fields.
 //!
-//! Invariant: every hash, derived key and signature has a label of its own.
+//! Invariant: every hash and signature has a label of its own.
 
 use ed25519_dalek::{Signature, Signer, SigningKey, VerifyingKey};
-use hkdf::Hkdf;
-use openmls_rust_crypto::RustCrypto;
-use openmls_traits::random::OpenMlsRand;
 use sha2::{Digest, Sha256};
-use zeroize::Zeroizing;
 
 use crate::Error;
 
 /// The first byte of a credential, a header and an envelope.
-pub(crate) const VERSION: u8 = 1;
+pub const VERSION: u8 = 1;
 
-/// 32 bytes that are overwritten when they are dropped.
-pub(crate) type Secret = Zeroizing<[u8; 32]>;
-
-pub(crate) fn labeled(label: &str, data: &[u8]) -> Vec<u8> {
+pub fn labeled(label: &str, data: &[u8]) -> Vec<u8> {
     [b"skein 1 ", label.as_bytes(), &[0], data].concat()
 }
 
 /// The first `N` bytes of the hash.
-pub(crate) fn hash<const N: usize>(label: &str, data: &[u8]) -> [u8; N] {
+pub fn hash<const N: usize>(label: &str, data: &[u8]) -> [u8; N] {
     *Sha256::digest(labeled(label, data)).first_chunk().expect("no caller takes more than 32 bytes")
 }
 
-pub(crate) fn derive(secret: &[u8], label: &str, context: &[u8]) -> Secret {
-    let mut derived = Secret::default();
-    Hkdf::<Sha256>::new(None, secret).expand(&labeled(label, context), &mut *derived).expect("HKDF can make 32 bytes");
-    derived
-}
-
-pub(crate) fn sign(key: &SigningKey, label: &str, data: &[u8]) -> [u8; 64] {
+pub fn sign(key: &SigningKey, label: &str, data: &[u8]) -> [u8; 64] {
     key.sign(&labeled(label, data)).to_bytes()
 }
 
-pub(crate) fn verify(key: &[u8; 32], label: &'static str, data: &[u8], signature: &[u8; 64]) -> Result<(), Error> {
+pub fn verify(key: &[u8; 32], label: &'static str, data: &[u8], signature: &[u8; 64]) -> Result<(), Error> {
     VerifyingKey::from_bytes(key)
         .and_then(|key| key.verify_strict(&labeled(label, data), &Signature::from_bytes(signature)))
         .map_err(|_| Error::BadSignature(label))
 }
 
-pub(crate) fn random<const N: usize>() -> [u8; N] {
-    RustCrypto::default().random_array().expect("a new generator has no poisoned lock")
-}
-
 /// Reads the fields of a value from its front.
-pub(crate) struct Fields<'a> {
+pub struct Fields<'a> {
     name: &'static str,
     pub rest: &'a [u8],
 }

@@ -11,8 +11,6 @@ use skein_ids::UserId;
 use crate::Error;
 use crate::primitives::{Fields, VERSION, hash, sign, verify};
 
-pub(crate) const RECOVERY_SERIAL: u32 = 0;
-
 /// The public key of a user's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Identity(pub [u8; 32]);
@@ -29,13 +27,14 @@ impl DeviceId {
         hash("devices", ids.as_flattened())
     }
 
-    pub(crate) fn of(credential: &[u8]) -> DeviceId {
+    /// The id of an encoded credential.
+    pub fn of(credential: &[u8]) -> DeviceId {
         DeviceId(hash("device", credential))
     }
 }
 
 /// A device's credential, whose signature has been verified.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Credential {
     /// The device's user.
@@ -44,14 +43,19 @@ pub struct Credential {
     pub serial: u32,
     /// The identity that has signed it.
     pub identity: Identity,
-    pub(crate) device_key: [u8; 32],
+    /// The device's public signature key.
+    pub device_key: [u8; 32],
     signature: [u8; 64],
 }
 
 impl Credential {
-    pub(crate) const BYTES: usize = 141;
+    /// The length of an encoded credential.
+    pub const BYTES: usize = 141;
+    /// The serial of a recovery device.
+    pub const RECOVERY_SERIAL: u32 = 0;
 
-    pub(crate) fn issue(by: &SigningKey, user: UserId, serial: u32, device_key: [u8; 32]) -> Credential {
+    #[doc(hidden)]
+    pub fn issue(by: &SigningKey, user: UserId, serial: u32, device_key: [u8; 32]) -> Credential {
         let identity = Identity(by.verifying_key().to_bytes());
         let unsigned = Credential { user, serial, identity, device_key, signature: [0; 64] };
         Credential { signature: sign(by, "credential", &unsigned.signed_bytes()), ..unsigned }
@@ -65,7 +69,7 @@ impl Credential {
     }
 
     /// Reads a credential that was verified before it was stored.
-    pub(crate) fn decode_stored(bytes: &[u8]) -> Result<Credential, Error> {
+    pub fn decode_stored(bytes: &[u8]) -> Result<Credential, Error> {
         let mut fields = Fields::versioned("credential", bytes)?;
         Ok(Credential {
             user: UserId(u64::from_be_bytes(fields.take()?)),
@@ -88,7 +92,13 @@ impl Credential {
 
     /// Whether this is the identity's recovery device, which only reads.
     pub fn is_recovery(&self) -> bool {
-        self.serial == RECOVERY_SERIAL
+        self.serial == Credential::RECOVERY_SERIAL
+    }
+
+    /// Checks that this device has signed a session's id.
+    pub fn verify_session(&self, session: u64, signature: &[u8]) -> Result<(), Error> {
+        let signature = Fields::of("signature", signature).take_last()?;
+        verify(&self.device_key, "session", &session.to_be_bytes(), &signature)
     }
 
     fn signed_bytes(&self) -> Vec<u8> {

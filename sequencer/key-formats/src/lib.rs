@@ -1,0 +1,18 @@
+//! The parts of `docs/protocol/encryption.md` that the server checks: credentials, the headers of entries, and signatures.
+//!
+//! The crate decrypts nothing, so the server links no MLS library. Clients use it through `skein-keys`, which also has
+//! its tests.
+
+mod credential;
+mod error;
+mod header;
+mod message;
+#[doc(hidden)]
+pub mod primitives;
+
+pub use credential::{Credential, DeviceId, Identity};
+pub use error::Error;
+#[doc(hidden)]
+pub use error::require;
+pub use header::{Header, KeyId};
+pub use message::{ENVELOPE_OVERHEAD_BYTES, Origin, SignedMessage};
