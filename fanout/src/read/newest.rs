@@ -105,13 +105,13 @@ async fn find_newest_message_or_first_record(
     Ok(Some(found))
 }
 
-/// Finds the newest visible record that is not an edit, a reaction or a recall.
+/// Finds the newest visible record that is not an edit, a reaction, a recall or a change of keys.
 async fn find_newest_non_change_record(
     source: &impl RecordSource,
     id: ConversationId,
     visible: &VisibleRecords,
 ) -> Result<Option<Record>> {
-    let is_change = |kind| matches!(kind, RecordKind::EDIT | RecordKind::REACTED | RecordKind::RECALL);
+    let is_change = |kind| matches!(kind, RecordKind::EDIT | RecordKind::REACTED | RecordKind::RECALL | RecordKind::KEYS);
     for records in [1, PREVIEW_SKIPPED_RECORDS_MAX] {
         let newest =
             read_newest_records(source, id, visible, &mut ReadBudget { records, bytes: SKIPPED_BYTES_MAX }).await?;

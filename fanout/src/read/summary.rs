@@ -61,6 +61,9 @@ pub struct ConversationSummary {
     pub lifetime_ms: u64,
     /// The member's draft. Never an empty string.
     pub draft: Option<Arc<str>>,
+    /// The record that turned encryption on, or 0 if the member has seen none.
+    #[doc(hidden)]
+    pub encrypted_from: SeqId,
 }
 
 /// A conversation summary whose unread count has not been computed yet, with the inputs for computing it.
@@ -124,6 +127,7 @@ pub(crate) fn build_summary(
         hidden: hidden.listed,
         lifetime_ms: visible_lifetime_ms(conversation, member, head.seq),
         draft: conversation.draft(user, member).cloned(),
+        encrypted_from: conversation.encryption().map(|keys| keys.from).filter(|from| *from <= head.seq).unwrap_or_default(),
     };
     let lifetimes = conversation.lifetimes().to_vec();
     Some(SummaryWithoutUnreadCounts { summary, visible, unread, lifetimes })

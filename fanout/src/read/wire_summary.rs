@@ -54,6 +54,8 @@ pub(crate) struct WireSummary {
     lifetime_ms: u64,
     #[prost(string, optional, tag = "19")]
     draft: Option<String>,
+    #[prost(uint64, tag = "20")]
+    encrypted_from: u64,
 }
 
 impl From<ConversationSummary> for WireSummary {
@@ -78,6 +80,7 @@ impl From<ConversationSummary> for WireSummary {
             hidden: summary.hidden.iter().map(|seq| seq.0).collect(),
             lifetime_ms: summary.lifetime_ms,
             draft: summary.draft.as_deref().map(str::to_owned),
+            encrypted_from: summary.encrypted_from.0,
         }
     }
 }
@@ -107,6 +110,7 @@ impl WireSummary {
             hidden: self.hidden.into_iter().map(SeqId).collect(),
             lifetime_ms: self.lifetime_ms,
             draft: self.draft.map(Into::into),
+            encrypted_from: SeqId(self.encrypted_from),
         }
     }
 }
@@ -263,6 +267,7 @@ mod tests {
             },
             hidden: vec![SeqId(25), SeqId(26)],
             lifetime_ms: 27,
+            encrypted_from: SeqId(29),
             draft: Some("a draft".into()),
         }
     }

@@ -41,6 +41,7 @@ mod effects;
 mod explain;
 mod group;
 mod import;
+mod keys;
 mod media;
 mod member;
 mod message;
@@ -87,6 +88,8 @@ pub use import::check::CheckedAccount;
 #[doc(hidden)]
 pub use import::inspect::{InspectedAccount, InspectedChange, InspectedConversation, InspectionCursor};
 pub use import::live::{Found, FoundConversation};
+#[doc(hidden)]
+pub use keys::{Enrolment, KeyLogPage, Keys, KeysCaller, ListedKeyItem, Roster};
 pub use media::{Download, Media, MediaPolicy, MediaSwept, Upload};
 pub use member::readers::{ReadersPage, ReadersQuery};
 pub use member::receipt::Receipts;
@@ -101,7 +104,7 @@ pub use message::thread::ThreadPage;
 pub use message::watch::{RoomSender, WatchQuery, WatchedPage};
 pub use message::{HistoryPage, HistoryQuery, Messages, SendOutcome, check_count, check_message};
 #[doc(hidden)]
-pub use moderation::{ContentPlace, Moderation, ReportDetails, ReportPage, ReportQuery};
+pub use moderation::{ContentPlace, DisclosedCopy, Moderation, ReportDetails, ReportPage, ReportQuery};
 pub use push::registration::Devices;
 #[doc(hidden)]
 pub use rate_limit::limits_conversation_rate;
@@ -154,6 +157,9 @@ pub struct Services {
     /// Calls.
     #[doc(hidden)]
     pub calls: Arc<Calls>,
+    /// End-to-end encryption.
+    #[doc(hidden)]
+    pub keys: Keys,
 }
 
 impl Services {
@@ -178,6 +184,7 @@ impl Services {
         let limits = Live::from(limits);
         let signals = RateLimiter::new(Rate::UserSignals, &limits, &sequencer, &clock);
         let additions = RateLimiter::new(Rate::UserGroupAdditions, &limits, &sequencer, &clock);
+        let encrypted_joins = RateLimiter::new(Rate::EncryptedJoins, &limits, &sequencer, &clock);
         let confirmations = confirm::RecheckSchedule::default();
         let list_order = conversation::order::ListOrder::default();
         let core = Arc::new(ServiceContext {
@@ -186,6 +193,7 @@ impl Services {
             clock,
             signals,
             additions,
+            encrypted_joins,
             confirmations,
             list_order,
             before_send: OnceLock::new(),
@@ -205,6 +213,7 @@ impl Services {
             backend: Backend::start(Arc::clone(&core)),
             bots: Bots::new(Arc::clone(&core)),
             calls: Calls::new(Arc::clone(&messages.sender), Arc::clone(&opens), receipts.handle(), removals()),
+            keys: Keys::new(Arc::clone(&core), Arc::clone(&opens)),
             conversations: Conversations::new(Arc::clone(&core), opens),
             devices: Devices::new(Arc::clone(&core)),
             groups: Groups::new(Arc::clone(&core)),
@@ -284,6 +293,8 @@ struct ServiceContext {
     signals: RateLimiter,
     /// Per-user rate limit on creating groups and adding members.
     additions: RateLimiter,
+    /// Rate limit on the joins of one user to one encrypted group, each of which makes its next sender wait.
+    encrypted_joins: RateLimiter,
     confirmations: confirm::RecheckSchedule,
     list_order: conversation::order::ListOrder,
     /// The pre-send hook, if one is installed.
@@ -465,7 +476,10 @@ impl ServiceContext {
         if !is_user_id(user) {
             return Err(no_such_user());
         }
-        self.execute(self.home_shard_of(user), Command::People(Box::new(change))).await.map(drop)
+        let may_remove_devices =
+            matches!(change, People::SignOut { .. } | People::SetPassword { .. } | People::SetStanding { .. });
+        self.execute(self.home_shard_of(user), Command::People(Box::new(change))).await?;
+        if may_remove_devices { self.wait_for_device_notices(user).await } else { Ok(()) }
     }
 }
 

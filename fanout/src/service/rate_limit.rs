@@ -13,14 +13,14 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::FutureExt;
 use hashbrown::HashMap;
-use logstore::id::{ConversationId, ShardId, TimeMs};
+use logstore::id::{ConversationId, ShardId, TimeMs, UserId};
 use parking_lot::Mutex;
 use sequencer::{Clock, Freshness, Sequencer};
 use skein_model::FIXED_LIMITS;
 use smallvec::SmallVec;
 
-use crate::Limits;
 use crate::live::Live;
+use crate::{Code, Limits, RequestError};
 
 /// The retry delay given to a rate-limited client.
 pub(super) const RATE_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -33,6 +33,14 @@ const LEADER_COUNT_TIMEOUT: Duration = Duration::from_millis(500);
 const RINGS_PER_MINUTE_MAX: usize = FIXED_LIMITS.user_rings;
 /// Enough for the burst of ICE candidates with which a call connects.
 const CALL_SIGNALS_PER_SECOND_MAX: usize = FIXED_LIMITS.user_call_signals;
+/// Each enrolment makes the next sender in all of the user's encrypted conversations wait for a new key.
+const ENROLMENTS_PER_HOUR_MAX: usize = FIXED_LIMITS.user_enrolments;
+/// So does each join, in one group.
+const ENCRYPTED_JOINS_PER_HOUR_MAX: usize = FIXED_LIMITS.encrypted_joins;
+/// Enough for a sender in a group whose members change every second.
+const KEY_ITEMS_PER_MINUTE_MAX: usize = FIXED_LIMITS.member_key_items;
+/// Enough for eight of the largest entries.
+const KEY_PIECES_PER_MINUTE_MAX: usize = FIXED_LIMITS.member_key_pieces;
 
 /// Whether `limits.conversation_messages` is low enough to be enforced.
 pub fn limits_conversation_rate(limits: &Limits) -> bool {
@@ -48,12 +56,20 @@ pub(super) enum Rate {
     UserSearches = 164,
     UserRings = 165,
     UserCallSignals = 166,
+    UserEnrolments = 167,
+    EncryptedJoins = 168,
+    MemberKeyItems = 169,
+    MemberKeyPieces = 170,
 }
 
 impl Rate {
     /// The period in which events are counted.
     fn window_ms(self) -> u64 {
-        if matches!(self, Rate::UserRings) { 60_000 } else { 1000 }
+        match self {
+            Rate::UserEnrolments | Rate::EncryptedJoins => 3_600_000,
+            Rate::UserRings | Rate::MemberKeyItems | Rate::MemberKeyPieces => 60_000,
+            _ => 1000,
+        }
     }
 }
 
@@ -96,6 +112,13 @@ impl RateLimiter {
     /// Counts one event for `key`, here and at its leader. Returns whether the event is within the limit.
     pub async fn allows(&self, key: ConversationId) -> bool {
         self.count_here(std::iter::once(key)).is_empty() && self.count_at_leaders(vec![key]).await.is_empty()
+    }
+
+    /// Counts one event of a user in a conversation, and fails with the text `too_many` if it is over the limit.
+    pub async fn check_member(&self, id: ConversationId, user: UserId, too_many: &str) -> Result<(), RequestError> {
+        let hash = blake3::hash(&[&id.to_bytes()[..], &user.0.to_be_bytes()].concat());
+        let key = ConversationId::from_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
+        self.allows(key).await.then_some(()).ok_or_else(|| RequestError::later(Code::RateLimited, too_many, self.retry_after()))
     }
 
     /// Counts one event on this node for each of `keys`. The caller must reject the events of the keys that are over the
@@ -145,6 +168,10 @@ impl Counts {
             Rate::UserSearches => self.limits.user_searches,
             Rate::UserRings => RINGS_PER_MINUTE_MAX as u64,
             Rate::UserCallSignals => CALL_SIGNALS_PER_SECOND_MAX as u64,
+            Rate::UserEnrolments => ENROLMENTS_PER_HOUR_MAX as u64,
+            Rate::EncryptedJoins => ENCRYPTED_JOINS_PER_HOUR_MAX as u64,
+            Rate::MemberKeyItems => KEY_ITEMS_PER_MINUTE_MAX as u64,
+            Rate::MemberKeyPieces => KEY_PIECES_PER_MINUTE_MAX as u64,
         }
     }
 

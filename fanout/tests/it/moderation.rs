@@ -132,7 +132,7 @@ async fn a_copy_outlasts_its_authors_account_until_a_resolution_an_erasure_or_it
         let seq = world.say(user, conversation, "a threat").await;
         let subject = ReportSubject { kind: ReportKind::Message, user, conversation, seq };
         let moderation = world.services.moderation().await.unwrap();
-        moderation.report(ann, subject, ReportReason::Violence, String::new()).await.unwrap();
+        moderation.report(ann, subject, ReportReason::Violence, String::new(), None).await.unwrap();
         world.services.delete_own_account(user, true).await.unwrap();
     }
     world.seal().await;
@@ -167,7 +167,7 @@ async fn an_operators_erasure_of_a_bot_or_its_owner_drops_the_bots_held_copies()
         let conversation = world.group(ann, &[user]).await;
         let seq = world.say(user, conversation, "a threat").await;
         let subject = ReportSubject { kind: ReportKind::Message, user, conversation, seq };
-        moderation.report(ann, subject, ReportReason::Violence, String::new()).await.unwrap();
+        moderation.report(ann, subject, ReportReason::Violence, String::new(), None).await.unwrap();
         bots.push(user);
     }
     services.remove_bot(ben, bots[0], true).await.unwrap();

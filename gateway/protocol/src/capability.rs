@@ -11,3 +11,5 @@ pub const THREADS: &str = "threads";
 pub const ROOMS: &str = "rooms";
 /// The server supports calls.
 pub const CALLS: &str = "calls";
+/// The server supports end-to-end encryption.
+pub const ENCRYPTION: &str = "encryption";

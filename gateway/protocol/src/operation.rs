@@ -110,11 +110,11 @@ operations! {
         Send = 20, "message.send", Send => SendReply, User, Once,
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange
                 IdempotencyConflict ClockSkew Expired LimitReached Importing Muted AdminsPost Dissolved SlowMode Banned
-                NoSuchMedia NotUploaded Declined Unchecked PredecessorFailed RateLimited,
+                NoSuchMedia NotUploaded Declined Unchecked StaleKey PredecessorFailed RateLimited,
             limits batch_messages[Send.messages] text_bytes[Outgoing.content] extras_bytes
                 preview_bytes[Extras.preview Quote.preview] message_mentions[Extras.mentions]
                 message_media[Extras.media] message_extra_bytes[Extras.extra] media_messages conversation_messages
-                epoch_conversations shard_effects thread_replies thread_notified_replies;
+                epoch_conversations shard_effects thread_replies thread_notified_replies envelope_bytes;
         /// Reads a page of a conversation's records, or of the replies in one thread.
         History = 21, "message.history", History => HistoryReply, User, Reads,
             service_scope Moderation,
@@ -132,7 +132,7 @@ operations! {
         /// Edits a message, and returns the position of the edit record.
         EditMessage = 23, "message.edit", EditMessage => EditReply, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed TooLong NotUtf8 TooMany BadRange IdempotencyConflict
-                ClockSkew Expired LimitReached Muted AdminsPost Dissolved Banned Declined Unchecked RateLimited,
+                ClockSkew Expired LimitReached Muted AdminsPost Dissolved Banned Declined Unchecked StaleKey RateLimited,
             limits edit_seconds text_bytes[EditMessage.content] extras_bytes preview_bytes message_mentions
                 message_media message_extra_bytes message_edits conversation_messages,
             handler message::changes::edit;
@@ -222,6 +222,71 @@ operations! {
         GetCallAccess = 395, "call.access", GetCallAccess => CallAccess, User, Repeats,
             refuses NoSuchConversation NotMember NotAllowed Dissolved,
             handler call::access;
+        /// Turns end-to-end encryption on, for good. Every member needs an identity. See `docs/protocol/encryption.md`.
+        EncryptConversation = 400, "conversation.encrypt", EncryptConversation => EncryptedFrom, User, Repeats,
+            refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed LimitReached Importing Muted AdminsPost
+                Dissolved,
+            limits encrypted_members shard_effects,
+            handler keys::encrypt;
+        /// Returns the caller's identity and enrolled devices.
+        GetAccountKeys = 401, "keys.account", GetAccountKeys => AccountKeys, User, Reads,
+            handler keys::account;
+        /// Enrolls a device for encryption, and binds it to the session. The first device brings the account's identity.
+        EnrollDevice = 402, "keys.enroll", EnrollDevice => KeysReply, User, Repeats,
+            refuses BadCredentials NoSuchUser NotAllowed TooLong StaleKey RateLimited,
+            limits enrolled_devices user_enrolments key_package_bytes[DeviceKeys.key_package] password_queue,
+            frame_bounds DeviceKeys.credential EnrollDevice.password,
+            handler keys::enroll;
+        /// Binds an enrolled device to the session, so that signing the session out removes the device.
+        BindDevice = 403, "keys.bind", BindDevice => KeysReply, User, Repeats,
+            refuses NoSuchUser NotAllowed StaleKey,
+            frame_bounds BindDevice.enrolled BindDevice.signature,
+            handler keys::bind;
+        /// Removes one of the caller's enrolled devices, which can then read no new message.
+        RemoveEnrolledDevice = 404, "keys.remove", RemoveEnrolledDevice => KeysReply, User, Repeats,
+            refuses NoSuchUser,
+            frame_bounds RemoveEnrolledDevice.enrolled,
+            handler keys::remove;
+        /// Returns the credentials and key packages of users' devices.
+        GetKeys = 405, "keys.get", GetKeys => KeysList, User, Reads,
+            refuses TooMany,
+            limits key_users[GetKeys.users],
+            handler keys::get;
+        /// Returns the devices of an encrypted conversation's members, and its valid keys.
+        GetRoster = 406, "keys.roster", GetRoster => Roster, User, Reads,
+            refuses NoSuchConversation NotMember NotAllowed,
+            handler keys::roster;
+        /// Stores a piece of an entry or a share that is too large for one request.
+        UploadKeyPiece = 407, "keys.upload", UploadKeyPiece => KeysReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed TooLong UnboundDevice RateLimited,
+            limits key_piece_bytes[UploadKeyPiece.data KeyData.last] key_pieces member_key_pieces,
+            handler keys::upload;
+        /// Adds an entry to a conversation's key log, which makes a new key valid.
+        CommitKey = 408, "keys.commit", CommitKey => KeysReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed TooLong LimitReached Muted AdminsPost Dissolved StaleKey
+                UnboundDevice RateLimited,
+            limits key_piece_bytes key_pieces member_key_entries member_key_items,
+            frame_bounds CommitKey.header,
+            handler keys::commit;
+        /// Asks the other devices of a conversation for a key whose entry did not open.
+        AskForKey = 409, "keys.ask", AskForKey => KeysReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed TooMany UnboundDevice RateLimited,
+            limits encrypted_members[AskForKey.excluded] member_key_items encrypted_joins,
+            frame_bounds AskForKey.key,
+            handler keys::ask;
+        /// Answers an ask for a key. Only the first answer is stored.
+        ShareKey = 410, "keys.share", ShareKey => KeysReply, User, Repeats,
+            refuses NoSuchConversation NotMember NotAllowed TooLong BadRange StaleKey UnboundDevice RateLimited,
+            limits key_piece_bytes key_pieces member_key_items,
+            handler keys::share;
+        /// Reads a page of a conversation's key log.
+        ReadKeyLog = 411, "keys.log", ReadKeyLog => KeyLogPage, User, Reads,
+            refuses NoSuchConversation NotAllowed UnboundDevice,
+            handler keys::log;
+        /// Reads a piece of the data of an item in a key log.
+        ReadKeyPiece = 412, "keys.read", ReadKeyPiece => KeyPiece, User, Reads,
+            refuses NoSuchConversation NotAllowed BadRange UnboundDevice,
+            handler keys::read;
         /// Reports how far the caller has received conversations.
         Delivered = 30, "receipt.delivered", Cursors => CursorsReply, User, Repeats,
             refuses NoSuchConversation NotMember TooMany CursorAhead,
@@ -282,7 +347,7 @@ operations! {
             refuses NoSuchUser NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired
                 LimitReached Importing Muted Dissolved Banned RateLimited,
             limits change_users[ChangeMembers.users] group_members user_groups user_group_adds member_returns
-                shard_effects,
+                shard_effects encrypted_members encrypted_joins,
             handler group::membership::add;
         /// Removes members from a group.
         RemoveMembers = 52, "group.kick", ChangeMembers => GroupReply, User, Repeats,
@@ -769,7 +834,7 @@ operations! {
         /// Reports a message to the moderators. See `docs/operations/moderation.md`.
         ReportMessage = 330, "message.report", ReportMessage => ReportReply, User, Repeats,
             refuses NoSuchConversation NotAllowed TooLong BadRange RateLimited,
-            limits user_reports report_text_bytes[ReportMessage.text] report_content_bytes,
+            limits user_reports report_text_bytes[ReportMessage.text] report_content_bytes[ReportMessage.signed_message],
             frame_bounds ReportMessage.reason,
             handler moderation::report_message;
         /// Reports a user to the moderators.

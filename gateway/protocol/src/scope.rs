@@ -114,7 +114,7 @@ impl Operation {
             "account" | "device" | "bot" => ForBots::Never,
             _ if about.who != Who::User => ForBots::Never,
             _ if about.effect == Effect::Reads || self == Operation::SetInterest => ForBots::With(Scope::Read),
-            "receipt" | "presence" => ForBots::With(Scope::Read),
+            "receipt" | "presence" | "keys" => ForBots::With(Scope::Read),
             "message" | "conversation" | "media" | "signal" | "call" => ForBots::With(Scope::Send),
             "group" => ForBots::With(Scope::Groups),
             "profile" | "friend" | "block" => ForBots::With(Scope::People),

@@ -314,9 +314,9 @@ impl Config {
         require_valid_key(may_wait.contains(&asked.deadline.0), "before_send.deadline", || {
             format!("must be 1ms to {seconds_max}s, because messages wait for the hook")
         })?;
-        let kinds = RecordKind::TEXT.0..=RecordKind::MERGED.0;
+        let kinds = RecordKind::TEXT.0..=RecordKind::ENCRYPTED.0;
         require_valid_key(asked.kinds.iter().all(|kind| kinds.contains(kind)), "before_send.kinds", || {
-            "must list message kinds, from 1 (text) to 10 (merged forward)".into()
+            "must list message kinds, from 1 (text) to 11 (encrypted)".into()
         })?;
         let has_secret = !asked.secret_file.as_os_str().is_empty();
         require_valid_key(asked.url.is_empty() || has_secret, "before_send.secret_file", || {

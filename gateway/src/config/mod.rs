@@ -134,6 +134,10 @@ pub struct Config {
     #[doc(hidden)]
     #[serde(default)]
     pub calls: CallsConfig,
+    /// End-to-end encryption.
+    #[doc(hidden)]
+    #[serde(default)]
+    pub encryption: EncryptionConfig,
     /// Media uploads.
     pub media: MediaConfig,
     /// Settings for signing keys, tokens and registration.
@@ -333,6 +337,22 @@ pub struct SearchConfig {
     pub enabled: bool,
 }
 
+/// The `[encryption]` configuration section.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct EncryptionConfig {
+    /// Whether users may turn end-to-end encryption on. Conversations that have it keep it.
+    pub allowed: bool,
+}
+
+impl Default for EncryptionConfig {
+    fn default() -> EncryptionConfig {
+        EncryptionConfig { allowed: true }
+    }
+}
+
 /// The `[retention]` configuration section.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -509,6 +529,7 @@ impl Default for Config {
             },
             search: SearchConfig::default(),
             calls: CallsConfig::default(),
+            encryption: EncryptionConfig::default(),
             retention: RetentionConfig { days: 0, records: 0, every: Span(Duration::from_secs(3600)) },
             media: MediaConfig::default(),
             auth: AuthConfig {

@@ -526,6 +526,7 @@ impl PreparedNode {
             issuers,
             call_access: providers::call_access(config, credentials)?,
             deletion: config.auth.deletion,
+            allows_encryption: config.encryption.allowed,
             dev: self.identity.dev,
             exports: Arc::default(),
             audit_samples: Default::default(),

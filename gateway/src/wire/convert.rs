@@ -203,6 +203,7 @@ fn conversation_without_last(summary: &ConversationSummary) -> proto::Conversati
         marks: (summary.marks != Marks::default()).then(|| marks_to_wire(summary.marks)),
         hidden: summary.hidden.iter().map(|seq| seq.0).collect(),
         lifetime_ms: summary.lifetime_ms,
+        encrypted_from: summary.encrypted_from.0,
         draft: summary.draft.as_deref().unwrap_or_default().into(),
     }
 }

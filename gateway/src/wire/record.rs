@@ -193,7 +193,7 @@ fn ordinal_and_kind(element: &[u8]) -> Option<(Ordinal, RecordKind)> {
 
 /// Appends a record as an element of field 1 (`Deliver.records`, `HistoryReply.records`).
 pub fn put_element(out: &mut BytesMut, head: &RecordHead, body: &[u8]) {
-    let is_only_content = (RecordKind::TEXT..=RecordKind::MERGED).contains(&head.kind);
+    let is_only_content = (RecordKind::TEXT..=RecordKind::ENCRYPTED).contains(&head.kind);
     if is_only_content && status_fields_len(head) == 0 {
         return put_head_and_content(out, head, body, 0);
     }

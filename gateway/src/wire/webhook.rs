@@ -67,7 +67,7 @@ pub fn presences(webhook: &str, presences: &[Presence], now: TimeMs) -> Bytes {
 
 fn event_type_name(kind: RecordKind) -> &'static str {
     match kind {
-        RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED => "group.changed",
+        RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED | RecordKind::KEYS => "group.changed",
         RecordKind::RECALL => "message.recalled",
         kind if kind.is_countable() => "message.stored",
         _ => "message.changed",

@@ -90,6 +90,12 @@ impl RecordKind {
         if self.has_extras() { RecordKind(self.0 & !Self::EXTRAS) } else { self }
     }
 
+    /// Whether the record is a message that a user has sent, with or without extras.
+    #[inline]
+    pub fn is_message(self) -> bool {
+        (Self::TEXT..=Self::ENCRYPTED).contains(&self.plain())
+    }
+
     /// Whether the record counts as unread, and so increments the conversation's message count (its `Ordinal`).
     #[inline]
     pub fn is_countable(self) -> bool {

@@ -213,6 +213,9 @@ impl Calls {
                 state.conversation(conversation).and_then(|row| row.call()).map_or(user, |call| call.caller.user);
             match state.check_may_write(conversation, writer) {
                 _ if is_group && !is_active? => Err(not_member_error()),
+                _ if is_group && state.conversation(conversation).is_some_and(|row| row.encryption().is_some()) => {
+                    Err(RequestError::new(Code::NotAllowed, "an encrypted group has no calls: LiveKit could listen"))
+                }
                 Ok(()) => Ok(true),
                 Err(Refusal::Muted | Refusal::AdminsPost) => Ok(false),
                 Err(refusal) => Err(refusal.into()),

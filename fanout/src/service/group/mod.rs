@@ -173,6 +173,7 @@ impl Groups {
         self.check_group_quota(group, &change.add).await?;
         let bots = self.bots_among(&change.add).await?;
         self.check_bots_may_enter(group, &bots).await?;
+        self.core.check_encrypted_joins(group, &change.add).await?;
         // Other requests may be adding members concurrently, so the state machine checks the limit again when it
         // applies the change.
         let members_max = u32::try_from(self.core.limits.group_members).unwrap_or(u32::MAX);
@@ -332,12 +333,12 @@ fn visible_member_count(state: &StateView<'_>, reader: UserId, group: Conversati
 const ROWS_PER_READ: usize = 1024;
 
 /// A batch of a group's members, and the cursor for reading the next batch.
-struct MemberBatch {
-    members: Vec<(UserId, Role, SeqId)>,
-    next_after: Option<UserId>,
+pub(super) struct MemberBatch {
+    pub members: Vec<(UserId, Role, SeqId)>,
+    pub next_after: Option<UserId>,
 }
 
-fn current_members_after(state: &StateView<'_>, group: ConversationId, after: UserId) -> MemberBatch {
+pub(super) fn current_members_after(state: &StateView<'_>, group: ConversationId, after: UserId) -> MemberBatch {
     let MembersAfter { users, next_after } = state.members_after(group, after, ROWS_PER_READ);
     let rows = users.into_iter().filter_map(|user| Some((user, state.member(group, user)?)));
     let active = rows.filter(|(_, row)| row.is_active());

@@ -32,6 +32,11 @@ pub fn validate(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<M
     Ok(MediaAbout { mime, ..about })
 }
 
+/// Whether a validated upload has a name or a type.
+pub fn is_described(about: &MediaAbout) -> bool {
+    !about.name.is_empty() || about.mime != UNKNOWN_TYPE
+}
+
 fn check_size(about: &MediaAbout, bytes_max: u64) -> Result<(), RequestError> {
     if about.size > bytes_max {
         let why = format!("the file is too large: {} bytes, and the limit is {bytes_max}", about.size);

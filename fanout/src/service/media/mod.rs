@@ -100,6 +100,10 @@ impl Media {
             avatar::check_avatars_enabled(&self.core, user).await?;
         } else {
             self.check_member(user, about.conversation).await?;
+            if metadata::is_described(&about) && self.core.is_encrypted(about.conversation).await? {
+                let why = "the conversation is encrypted: upload the encrypted file, without a name or a type";
+                return Err(RequestError::new(Code::NotAllowed, why));
+            }
         }
         let (media, expires, limits) =
             (derive_media_id(user, request), self.signed_url_expiry(policy), &self.core.limits);

@@ -57,6 +57,9 @@ impl Messages {
         if records.iter().any(|record| record.head.expires > TimeMs(0)) {
             return Err(RequestError::new(Code::NotAllowed, "disappearing messages cannot be forwarded"));
         }
+        if records.iter().any(|record| record.head.kind.plain() == RecordKind::ENCRYPTED) {
+            return Err(RequestError::new(Code::NotAllowed, "the server cannot forward encrypted messages"));
+        }
         if records.iter().any(is_placeholder) {
             return Err(RequestError::new(
                 Code::NotAllowed,

@@ -2,6 +2,7 @@
 
 mod bots;
 pub(super) mod changes;
+mod envelope;
 pub(super) mod forward;
 mod reaction_batch;
 pub(super) mod send;
@@ -282,9 +283,17 @@ pub(super) async fn apply_edits_to_history_page(
 #[inline(always)]
 pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
     if !(RecordKind::TEXT..=RecordKind::FORWARD).contains(&message.kind.plain()) {
-        return Some(RequestError::new(Code::BadField, "kind: must be from 1 (text) to 9 (forward)"));
+        return check_other_kind(limits, sender, message);
     }
     check_server_built_message(limits, sender, message)
+}
+
+#[inline(never)]
+fn check_other_kind(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
+    if message.kind.plain() != RecordKind::ENCRYPTED {
+        return Some(RequestError::new(Code::BadField, "kind: must be from 1 (text) to 9 (forward), or 11 (encrypted)"));
+    }
+    envelope::check(limits, message.kind, &message.body).or_else(|| check_ids(sender, message))
 }
 
 /// Validates a message that the server builds on the sender's behalf. Unlike `check_message`, it allows any record
@@ -292,12 +301,17 @@ pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Opt
 #[inline(always)]
 pub(super) fn check_server_built_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
     match check_body(limits, message.kind, &message.body) {
-        None if !is_uuid_v7(message.client_msg_id) => {
-            Some(RequestError::new(Code::BadField, "client_msg_id: not a UUIDv7"))
-        }
-        None => check_destination_conversation(sender, message.conversation),
+        None => check_ids(sender, message),
         fault => fault,
     }
+}
+
+#[inline(always)]
+fn check_ids(sender: UserId, message: &Outgoing) -> Option<RequestError> {
+    if !is_uuid_v7(message.client_msg_id) {
+        return Some(RequestError::new(Code::BadField, "client_msg_id: not a UUIDv7"));
+    }
+    check_destination_conversation(sender, message.conversation)
 }
 
 /// Validates a message's content and extras.

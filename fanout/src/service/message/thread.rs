@@ -3,7 +3,7 @@
 //! Invariant: one rule admits readers and senders. A member must see the thread's root, or one of its replies.
 
 use logstore::id::{ConversationId, SeqId, UserId};
-use logstore::{BodyPlace, RecordKind};
+use logstore::BodyPlace;
 use sequencer::state::StateView;
 use sequencer::{Level, Record, Refusal};
 
@@ -73,7 +73,7 @@ fn check_new_root(root: SeqId, found: Option<&Record>) -> Result<(), RequestErro
         return Err(RequestError::new(Code::BadRange, format!("thread: there is no message {root}")));
     };
     let why = match ThreadedExtras::root_of(head.kind, body) {
-        _ if !(RecordKind::TEXT..=RecordKind::MERGED).contains(&head.kind.plain()) => "is not a message".to_owned(),
+        _ if !head.kind.is_message() => "is not a message".to_owned(),
         Some(its_root) => format!("is itself a reply; name the root of its thread, {its_root}"),
         None => return Ok(()),
     };

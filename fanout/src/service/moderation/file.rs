@@ -13,6 +13,7 @@ use std::time::Duration;
 use logstore::id::{ConversationId, MediaId, SeqId, TimeMs, UserId};
 use sequencer::state::{Report, ReportKey, ReportLog, ReportRow, ReportSubject, SYSTEM_USER, StateView};
 use sequencer::{MessageName, ModerationStep, Outcome};
+use skein_key_formats::SignedMessage;
 use skein_model::{ReportKind, ReportReason, ReportStatus};
 
 use super::{Moderation, check_length};
@@ -30,13 +31,14 @@ struct Earlier {
 
 impl Moderation<'_> {
     /// Files a report. Returns `false` if the reporter had already reported the same thing. `subject.user` is needed
-    /// only for a report of a user.
+    /// only for a report of a user, and `signed` only for one of an encrypted message.
     pub async fn report(
         self,
         reporter: UserId,
         subject: ReportSubject,
         reason: ReportReason,
         text: String,
+        signed: Option<SignedMessage>,
     ) -> Result<bool, RequestError> {
         check_length("text", &text, Report::TEXT_BYTES_MAX)?;
         if !is_user_id(reporter) {
@@ -50,11 +52,15 @@ impl Moderation<'_> {
             return Ok(false);
         }
         let subject = ReportSubject { user: self.check_visible(reporter, subject).await?, ..subject };
-        let content = self.copy_content(reporter, subject).await?;
+        let mut content = self.copy_content(reporter, subject).await?;
         if subject.kind == ReportKind::Message {
             let newest = content.last().ok_or_else(|| no_such_message(subject.seq))?;
             if earlier.is_some_and(|earlier| newest.written <= earlier.filed) {
                 return Ok(false);
+            }
+            if let Some(signed) = signed {
+                let message = self.services.messages.read_visible_message(reporter, subject.conversation, subject.seq);
+                content = vec![self.disclose(&message.await?, newest.clone(), signed).await?];
             }
         }
         let (status, filed, resolved, note) = (ReportStatus::Open, TimeMs(0), TimeMs(0), String::new());

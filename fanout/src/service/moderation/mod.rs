@@ -16,6 +16,7 @@ mod banned;
 mod content;
 mod context;
 mod copies;
+mod disclosure;
 mod file;
 mod hold;
 mod queue;
@@ -31,6 +32,7 @@ use sequencer::{BucketOwner, Command, Level, ModerationStep, Outcome, Record, Re
 use super::{ServiceContext, Services};
 use crate::{Code, RequestError};
 
+pub use disclosure::DisclosedCopy;
 pub use banned::RemovedMessages;
 pub(in crate::service) use hold::{drop_expired_copies, erase_held_copies};
 pub use queue::{ReportDetails, ReportPage, ReportQuery};

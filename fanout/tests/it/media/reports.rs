@@ -26,7 +26,7 @@ async fn an_open_report_keeps_its_files_for_moderators_only() {
     let message = ReportSubject { kind: ReportKind::Message, user: UserId(0), conversation: group, seq };
     let user = |user| ReportSubject { kind: ReportKind::User, user, conversation: nowhere, seq: SeqId(0) };
     for subject in [message, user(ben), user(cam)] {
-        assert_eq!(moderation.report(ann, subject, ReportReason::Sexual, String::new()).await, Ok(true));
+        assert_eq!(moderation.report(ann, subject, ReportReason::Sexual, String::new(), None).await, Ok(true));
     }
     services.removals.recall(ben, group, seq, id_now()).await.unwrap();
     set_avatar(ben, String::new()).await.unwrap();

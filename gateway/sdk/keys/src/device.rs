@@ -69,7 +69,7 @@ impl Device {
         is_whole.then_some(Device { seed, credential, signer }).ok_or(Error::Malformed("stored device"))
     }
 
-    /// The input of `DeriveKeyPair` for one of the device's HPKE keys.
+    /// A secret of the device for one purpose, such as the input of `DeriveKeyPair` for one of its HPKE keys.
     pub(crate) fn key_material(&self, label: &str) -> Secret {
         derive(&*self.seed, label, &[])
     }

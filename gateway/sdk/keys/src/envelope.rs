@@ -8,14 +8,17 @@
 //!                             | device | signature | revision | payload |
 //! ```
 //!
-//! Invariant: opening an envelope changes no state, so messages open in any order, and any number of times.
+//! Invariants:
+//!
+//! - Opening an envelope changes no state, so messages open in any order, and any number of times.
+//! - Sealing a message again under the same key gives the same bytes, so the server recognizes a retry.
 
 use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use skein_key_formats::require;
 use skein_key_formats::primitives::{Fields, VERSION};
 
-use crate::secret::{derive, random};
+use crate::secret::derive;
 use crate::{Device, DeviceId, Error, Key, KeyId, Origin, SignedMessage};
 
 /// The version and the key id.
@@ -45,7 +48,8 @@ impl Key {
     }
 
     fn encrypt(&self, plain: Vec<u8>) -> Vec<u8> {
-        let (associated, nonce) = ([&[VERSION][..], &self.id().0].concat(), random::<12>());
+        let associated = [&[VERSION][..], &self.id().0].concat();
+        let nonce: [u8; 12] = *derive(&*self.secret, "nonce", &plain).first_chunk().expect("a secret has 32 bytes");
         let sealed = self.cipher().encrypt(&nonce.into(), Payload { msg: &plain, aad: &associated });
         [&associated[..], &nonce, &sealed.expect("a message is shorter than AES-GCM's limit of 64 GiB")].concat()
     }

@@ -7,10 +7,11 @@ use std::fmt;
 use aes_gcm::aead::stream::{NewStream, StreamBE32, StreamPrimitive};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use sha2::{Digest, Sha256};
+use skein_ids::ClientMsgId;
 use skein_key_formats::primitives::{Fields};
 
-use crate::Error;
-use crate::secret::{Secret, random};
+use crate::secret::{Secret, derive};
+use crate::{Device, Error};
 
 const CHUNK_BYTES: usize = 65_536;
 const TAG_BYTES: usize = 16;
@@ -23,9 +24,11 @@ pub struct FileKey {
 }
 
 impl FileKey {
-    /// Encrypts a file under a new key. Returns that, and the bytes to upload.
-    pub fn encrypt(file: &[u8]) -> (FileKey, Vec<u8>) {
-        let secret = Secret::new(random());
+    /// Encrypts a file for the upload with the id `request`. Returns its key, and the bytes to upload. Both are the same
+    /// at every attempt, so an upload can be resumed.
+    pub fn encrypt(device: &Device, request: ClientMsgId, file: &[u8]) -> (FileKey, Vec<u8>) {
+        let context = [&request.0.to_be_bytes()[..], &Sha256::digest(file)].concat();
+        let secret = derive(&*device.key_material("files"), "file", &context);
         let (stream, mut sealed) = (stream_of(&secret), Vec::with_capacity(file.len() + file.len() / 2048 + TAG_BYTES));
         for (index, is_last, chunk) in chunks(file, CHUNK_BYTES) {
             sealed.extend(stream.encrypt(index, is_last, chunk).expect("a chunk is within AES-GCM's limit"));
@@ -43,6 +46,11 @@ impl FileKey {
             file.extend(stream.decrypt(index, is_last, chunk).map_err(|_| Error::Undecryptable("file"))?);
         }
         Ok(file)
+    }
+
+    /// The SHA-256 hash of the ciphertext.
+    pub fn hash(&self) -> [u8; 32] {
+        self.hash
     }
 
     /// The key and then the hash.

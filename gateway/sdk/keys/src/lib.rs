@@ -1,6 +1,7 @@
 //! End-to-end encryption for Skein's clients: the formats and a device's rules of `docs/protocol/encryption.md`.
 //!
-//! The crate uses no file or network. Its caller talks to the server, and stores what `encode` returns.
+//! The crate uses no file, network or clock. An SDK gives its [`keyring`] a connection and a store, and the keyring does the
+//! rest with the other types.
 //!
 //! A [`RecoveryKey`] enrolls a [`Device`]. The device follows each conversation's [`KeyLog`], whose entries yield the
 //! [`Key`]s that seal and open messages.
@@ -34,6 +35,7 @@ mod file;
 mod group;
 mod key;
 mod key_log;
+pub mod keyring;
 mod package;
 mod recovery_key;
 mod roster;

@@ -71,6 +71,7 @@
 //! # Features
 //!
 //! - `sqlite` adds the module `store`: a local store with full-text search, and a client that works offline on it.
+//! - `encryption` adds `store::Keys`: end-to-end encryption for that client.
 //! - `admin` adds live import and export, for operators' tools.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -127,7 +128,7 @@ pub use types::{
     SendOutcome, Step, Stored, Tokens, User,
 };
 pub use types::{Head, Interest, Signal, SignalKind, StreamPiece, StreamSnapshot, StreamState};
-pub use types::{ThreadPage, ThreadRoots, ThreadSummary, ThreadedPage};
+pub use types::{ThreadPage, ThreadRoots, ThreadSummary, ThreadedPage, Unreadable};
 
 // Re-export the types from Skein's other crates that this API uses, so that a program needs no other Skein dependency.
 pub use skein_ids::{

@@ -29,6 +29,13 @@ impl PartFile {
     }
 }
 
+#[cfg(feature = "encryption")]
+impl PartFile {
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+}
+
 impl Drop for PartFile {
     fn drop(&mut self) {
         // This fails after a rename, and otherwise there is no caller to tell.

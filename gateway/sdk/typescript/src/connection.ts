@@ -40,6 +40,9 @@ export class Connection {
   /** Whether the connection closed in a silence that may have been one large message or request on a slow link. */
   mayHaveBeenSlow = false;
 
+  /** Takes over the calls that concern encrypted conversations. It returns `undefined` for any other. */
+  intercept: (operation: Operation, request: unknown) => Promise<unknown> | undefined = () => undefined;
+
   readonly #socket: Socket | undefined;
   readonly #watchdog = new Alarm(() => this.#checkSilence());
   readonly #reader = new FrameReader();
@@ -77,10 +80,20 @@ export class Connection {
   }
 
   /** Sends a request before it returns. `disconnected` means that the outcome is unknown. */
-  async call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
+  call<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
+    return (this.intercept(operation, request) as Promise<Reply<O>> | undefined) ?? this.callAsIs(operation, request);
+  }
+
+  /** Like `call`, without encrypting or decrypting anything. */
+  async callAsIs<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
     const row = operations[operation];
     const body = await this.#exchange(row.number, toBinary(row.request, create(row.request, request as never)));
     return decodeVerbatim(row.reply, body) as Reply<O>;
+  }
+
+  /** Like `callAsIs`, with both bodies encoded. */
+  async callEncoded(operation: Operation, body: Uint8Array): Promise<Uint8Array> {
+    return this.#exchange(operations[operation].number, body);
   }
 
   close(reason: SkeinError = new SkeinError("closed", "the client closed the connection")): void {

@@ -16,11 +16,15 @@ export const Kind = {
   Card: 8,
   Forward: 9,
   MergedForward: 10,
+  /** An encrypted message that has not opened. One that has opened has its real kind. */
+  Encrypted: 11,
   Membership: 128,
   Recall: 129,
   GroupChange: 130,
   Edit: 135,
   Reaction: 136,
+  /** Encryption was turned on, or a device has asked for a key or shared one. */
+  Keys: 137,
   Signal: 140,
   Note: 141,
 } as const;
@@ -58,4 +62,25 @@ export function threadOf(message: {
 export function textOf(message: proto.Record | proto.Outgoing): string {
   const kind = ("edited" in message ? message.edited?.kind : undefined) ?? message.kind;
   return kind === Kind.Text ? decodeUtf8(message.content) : (message.extras?.preview ?? "");
+}
+
+/**
+ * Why an encrypted message cannot be shown:
+ *
+ * - `waiting`: its key has not arrived, or the device needs the recovery key. It opens by itself afterwards.
+ * - `earlier_identity`: it was sent to an identity that the user has replaced since.
+ * - `rejected`: it was altered, forged or repeated, or is plaintext. The server or its sender is dishonest.
+ */
+export type Unreadable = "waiting" | "earlier_identity" | "rejected";
+
+/** Returns why a message or an edit cannot be shown, if it is encrypted and has not opened. */
+export function unreadableOf(record: proto.Record): Unreadable | undefined {
+  if ((record.edited ?? record).kind !== Kind.Encrypted || record.removed) return undefined;
+  const reason = record.extras?.extra;
+  return reason === "earlier_identity" || reason === "rejected" ? reason : "waiting";
+}
+
+/** Whether this is the record with which its sender turned encryption on. */
+export function beginsEncryption({ kind, content }: proto.Record): boolean {
+  return kind === Kind.Keys && content.length === 1 && content[0] === 1;
 }

@@ -63,11 +63,22 @@ const ERROR_TEXT_CHARS_MAX = 200;
 /** Other tasks get a turn after this many bytes have been hashed. */
 const HASH_STEP_BYTES = 4 << 20;
 
+/** Encrypts the files of encrypted conversations. */
+export interface FileCipher {
+  encrypts(conversation: Uint8Array): Promise<boolean>;
+  /** Returns the file's key and its ciphertext, which are the same at every attempt. */
+  encrypt(requestId: Uint8Array, file: Uint8Array): Promise<[Uint8Array, Uint8Array<ArrayBuffer>]>;
+  uploaded(file: Pick<proto.EncryptedFile, "media" | "secret" | "name" | "type" | "size">): Promise<void>;
+  find(media: bigint): Promise<proto.EncryptedFile | undefined>;
+  decrypt(secret: Uint8Array, sealed: Uint8Array): Promise<Uint8Array<ArrayBuffer>>;
+}
+
 export class Transfers {
   constructor(
     private readonly caller: Caller,
     private readonly http: Http,
     private readonly rewriteUrl: DownloadOptions["rewriteUrl"],
+    private readonly cipher: FileCipher,
   ) {}
 
   /** Uploads a file. An interrupted upload resumes where the media store can tell its offset, and restarts otherwise. */
@@ -75,13 +86,28 @@ export class Transfers {
     checkOptions(options);
     const { conversation, signal } = options;
     const name = options.name ?? (conversation ? nameOf(file) : "");
-    const declared = { conversation, name, type: options.type ?? typeOf(file), size: BigInt(sizeOf(file)) };
-    const digest = await hash(file, signal);
-    const requestId = id?.requestId ?? this.caller.newId();
+    const about = { name, type: options.type ?? typeOf(file), size: BigInt(sizeOf(file)) };
+    const upload = id ?? { requestId: this.caller.newId(), hasBegun: false };
+    if (!conversation || !(await retrying(signal, () => this.cipher.encrypts(conversation)))) {
+      return this.#transfer(file, about, options, upload);
+    }
+    const plain = file instanceof Uint8Array ? file : new Uint8Array(await file.arrayBuffer());
+    const [secret, sealed] = await this.cipher.encrypt(upload.requestId, plain);
+    // The ciphertext is a little longer.
+    const onProgress = ({ loaded }: TransferProgress) => options.onProgress?.({ loaded: Math.min(loaded, plain.length), total: plain.length });
+    const media = await this.#transfer(sealed, { name: "", type: "" }, { ...options, onProgress }, upload);
+    await this.cipher.uploaded({ ...about, media, secret });
+    return media;
+  }
+
+  async #transfer(file: Content, { name, type }: { name: string; type: string }, options: Options, id: UploadId) {
+    const { conversation, signal } = options;
+    const declared = { conversation, name, type, size: BigInt(sizeOf(file)) };
+    const [digest, { requestId }] = [await hash(file, signal), id];
     return retrying(signal, async (attempt) => {
       const { media, request } = await this.caller.call("media.create", { ...declared, sha256: digest, requestId });
       const target = this.#toTarget(request, options);
-      const offset = attempt > 0 || id?.hasBegun ? await this.#queryOffset(target, signal) : 0;
+      const offset = attempt > 0 || id.hasBegun ? await this.#queryOffset(target, signal) : 0;
       await this.#putFrom(target, file, offset, options);
       return media;
     });
@@ -93,6 +119,7 @@ export class Transfers {
     checkOptions(options);
     const { conversation, signal, onProgress } = options;
     const { request: signed, type, size } = await this.caller.call("media.get", { media, conversation });
+    const file = await retrying(signal, () => this.cipher.find(media));
     const target = this.#toTarget(signed, options);
     const total = Number(size);
     const onReceived = (bytes: number) => onProgress?.({ loaded: Math.min(bytes, total), total });
@@ -103,7 +130,8 @@ export class Transfers {
         throw new SkeinError("disconnected", `the download has ${response.body.length} of ${total} bytes`);
       }
       onReceived(total);
-      return { bytes: response.body, type };
+      if (!file) return { bytes: response.body, type };
+      return { bytes: await this.cipher.decrypt(file.secret, response.body), type: file.type };
     });
   }
 

@@ -15,6 +15,7 @@ mod contact;
 mod conversation;
 mod group;
 mod import;
+mod keys;
 mod media;
 mod member;
 mod message;

@@ -1,5 +1,8 @@
 //! Handlers for reports and for moderators' removals.
 
+use fanout::Extras;
+use fanout::service::DisclosedCopy;
+use skein_key_formats::SignedMessage;
 use bytes::{Bytes, BytesMut};
 use fanout::service::{ContentField, ContentPlace, ReportDetails, ReportKind, ReportQuery, ReportReason, ReportStatus};
 use fanout::{ForwardedMessage, RequestError};
@@ -16,29 +19,30 @@ use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
 pub(super) async fn report_message(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let proto::ReportMessage { conversation, seq_id, reason, text } = parse(body)?;
+    let proto::ReportMessage { conversation, seq_id, reason, text, signed_message } = parse(body)?;
     let conversation = convert::conversation_id(&conversation)?;
     let subject = ReportSubject { kind: ReportKind::Message, user: UserId(0), conversation, seq: SeqId(seq_id) };
-    file(core, caller, subject, &reason, text).await
+    let signed = (!signed_message.is_empty()).then(|| SignedMessage::decode(&signed_message)).transpose();
+    file(core, caller, subject, (&reason, text), signed.map_err(super::keys::malformed("signed_message"))?).await
 }
 
 pub(super) async fn report_user(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::ReportUser { user, reason, text, conversation, seq_id } = parse(body)?;
     let conversation = conversation_or_zero(&conversation)?;
     let subject = ReportSubject { kind: ReportKind::User, user: UserId(user), conversation, seq: SeqId(seq_id) };
-    file(core, caller, subject, &reason, text).await
+    file(core, caller, subject, (&reason, text), None).await
 }
 
 pub(super) async fn report_group(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::ReportGroup { conversation, reason, text } = parse(body)?;
     let conversation = convert::conversation_id(&conversation)?;
     let subject = ReportSubject { kind: ReportKind::Group, user: UserId(0), conversation, seq: SeqId(0) };
-    file(core, caller, subject, &reason, text).await
+    file(core, caller, subject, (&reason, text), None).await
 }
 
-async fn file(core: &LocalCore, caller: Caller, subject: ReportSubject, reason: &str, text: String) -> Answer {
+async fn file(core: &LocalCore, caller: Caller, subject: ReportSubject, (reason, text): (&str, String), signed: Option<SignedMessage>) -> Answer {
     let reason = ReportReason::parse("reason", reason)?;
-    let is_new = core.services().moderation().await?.report(caller.user, subject, reason, text).await?;
+    let is_new = core.services().moderation().await?.report(caller.user, subject, reason, text, signed).await?;
     Ok(encode(&proto::ReportReply { duplicate: !is_new }))
 }
 
@@ -100,10 +104,22 @@ fn conversation_or_zero(bytes: &Bytes) -> Result<ConversationId, RequestError> {
 }
 
 fn item_to_proto(content: &ReportedContent) -> proto::ReportedItem {
-    let (text, message) = match content.field {
+    let (text, mut message) = match content.field {
         ContentField::Message => (String::new(), ForwardedMessage::decode(content.body.clone()).ok()),
         _ => (String::from_utf8_lossy(&content.body).into_owned(), None),
     };
     let media = content.media.iter().map(|media| media.0).collect();
-    proto::ReportedItem { field: content.field.name().into(), text, message, media }
+    let decrypted = message.as_mut().and_then(|message| unpack_payload(message, &content.body));
+    proto::ReportedItem { field: content.field.name().into(), text, message, media, decrypted }
+}
+
+/// Replaces a message with its payload, if the reporter has decrypted it. One that cannot be decoded stays as it is.
+fn unpack_payload(message: &mut ForwardedMessage, copy: &[u8]) -> Option<proto::Decrypted> {
+    let verified = DisclosedCopy::decode(copy).ok()?.is_verified?;
+    let Ok(proto::Payload { kind, content, extras, files, .. }) = proto::Payload::decode(message.content.clone()) else {
+        return Some(proto::Decrypted { verified, files: Vec::new() });
+    };
+    let Extras { preview, extra, .. } = extras.unwrap_or_default();
+    (message.kind, message.content, message.preview, message.extra) = (kind, content, preview, extra);
+    Some(proto::Decrypted { verified, files })
 }

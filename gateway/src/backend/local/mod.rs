@@ -56,6 +56,8 @@ pub(crate) struct LocalCore {
     pub(crate) call_access: Arc<ArcSwap<CallAccessSigner>>,
     /// Policy for the messages of deleted accounts.
     pub(crate) deletion: Deletion,
+    /// Whether users may turn end-to-end encryption on.
+    pub(crate) allows_encryption: bool,
     /// Whether the data directory was created by `--dev`. Exports of the directory carry the same flag.
     pub(crate) dev: bool,
     pub(crate) exports: Arc<Exports>,

@@ -35,6 +35,7 @@ const CAPABILITIES: &[&str] = &[
     capability::THREADS,
     capability::ROOMS,
     capability::CALLS,
+    capability::ENCRYPTION,
 ];
 
 /// Answers a `hello` request. Returns the claims of the caller's token, or `None` if the request is refused.

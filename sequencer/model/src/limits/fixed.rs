@@ -105,6 +105,7 @@ fixed_limits! {
     encrypted_members: 250, "members", "limit_reached";
     encrypted_joins: 10, "joins of a user to a group an hour", "rate_limited";
     enrolled_devices: 10, "devices", "the least recently used device is removed";
+    envelope_bytes: 16_384, "bytes more than text_bytes", "too_long";
     user_enrolments: 20, "enrolments an hour", "rate_limited";
     key_package_bytes: 1024, "bytes", "too_long";
     key_users: 50, "users", "too_many";

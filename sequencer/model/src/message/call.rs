@@ -67,7 +67,8 @@ impl CallInfo {
         join(&CallField { call: Some(*self) }.encode_to_vec(), self.to_text().as_bytes())
     }
 
-    fn to_text(self) -> String {
+    /// The text of the call's message.
+    pub fn to_text(self) -> String {
         let (subject, noun) = if self.video { ("Video call", "video call") } else { ("Call", "call") };
         let seconds = self.length_ms / 1000;
         let (hours, minutes, seconds) = (seconds / 3600, seconds / 60 % 60, seconds % 60);

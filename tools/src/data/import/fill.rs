@@ -81,16 +81,17 @@ pub fn report_without_erased(line: ReportLine, erased: &Erased) -> Result<Report
     Ok(report)
 }
 
-/// Adds the input's state rows to `content` in key order.
+/// One pass over the import's input, called for each line. It adds the rows of one table.
+type TablePass = fn(&mut StateRowBuilder<'_, '_, '_>, Line) -> anyhow::Result<()>;
+
+/// Adds the input's state rows and its threads to `content` in key order.
 pub fn rows(
     input: &mut File,
     verified: &VerifiedExportSummary,
     erased: &Erased,
+    threads: ThreadPages,
     content: &mut Content<'_>,
 ) -> anyhow::Result<()> {
-    // One pass over the import's input, called for each line. The input is read once per state table, in the key order
-    // of the tables.
-    type TablePass = fn(&mut StateRowBuilder<'_, '_, '_>, Line) -> anyhow::Result<()>;
     let passes: [TablePass; 13] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
@@ -106,6 +107,22 @@ pub fn rows(
         |rows, line| rows.add_report(line),
         |rows, line| rows.add_external_id_row(line),
     ];
+    run_passes(&passes, input, verified, erased, content)?;
+    threads.write(content)?;
+    if verified.inventory.identities + verified.inventory.encrypted_conversations == 0 {
+        return Ok(());
+    }
+    let passes: [TablePass; 2] = [|rows, line| rows.add_identity_row(line), |rows, line| rows.add_key_log_rows(line)];
+    run_passes(&passes, input, verified, erased, content)
+}
+
+fn run_passes(
+    passes: &[TablePass],
+    input: &mut File,
+    verified: &VerifiedExportSummary,
+    erased: &Erased,
+    content: &mut Content<'_>,
+) -> anyhow::Result<()> {
     let mut external_id_keys = verified.external_id_keys.iter();
     for pass in passes {
         input.rewind()?;
@@ -312,6 +329,27 @@ impl StateRowBuilder<'_, '_, '_> {
         let (user, Some(id)) = (UserId(account.user.0), account.external_id) else { return Ok(()) };
         let row = Row::ExternalId(ExternalIdRow { id });
         Ok(self.content.row(ConversationId::system(user), &Key::ExternalId(user), &row)?)
+    }
+
+    fn add_identity_row(&mut self, line: Line) -> anyhow::Result<()> {
+        let Line::Account(account) = line else { return Ok(()) };
+        let user = UserId(account.user.0);
+        let Some(row) = account.keys.and_then(|keys| keys.row(user)) else { return Ok(()) };
+        Ok(self.content.row(ConversationId::system(user), &Key::Identity(user), &Row::Identity(row))?)
+    }
+
+    fn add_key_log_rows(&mut self, line: Line) -> anyhow::Result<()> {
+        match line {
+            Line::Conversation(conversation) => self.conversation = ConversationId(conversation.conversation.0),
+            Line::Key(line) => {
+                for (piece, row) in (0..).zip(line.rows().unwrap_or_default()) {
+                    let key = Key::KeyLog(self.conversation, line.number, piece);
+                    self.content.row(self.conversation, &key, &Row::KeyLog(row))?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn add_relation_row(&mut self, line: Line) -> anyhow::Result<()> {

@@ -258,8 +258,7 @@ fn create_data_dir(
         input.rewind()?;
         let threads = fill::records(progress_reader(input, &progress), verified, erased, content)?;
         erased.iter().for_each(|(user, asked)| content.note_erased(*user, *asked));
-        fill::rows(input, verified, erased, content)?;
-        threads.write(content)
+        fill::rows(input, verified, erased, threads, content)
     })?;
     create_journal(&disk, node, &planted)?;
     let identity = gateway::data_dir::Identity {

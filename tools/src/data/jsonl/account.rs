@@ -11,6 +11,7 @@ use sequencer::founding::CONTENT_INDEX;
 use sequencer::state::{Access, ExternalIdRow, NameRow, Peer, Person, RelationRow, UserRow};
 use serde::{Deserialize, Serialize};
 
+use super::keys::AccountKeys;
 use super::value::{Base64, HexId, Number};
 
 /// The start of the keys in the table of names by which a plain import recognizes the accounts that it has created.
@@ -38,6 +39,9 @@ pub struct Account {
     /// The id by which a backend knows the user. Its key in the table of names has no line, and is derived on import.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub external_id: Option<String>,
+    /// The identity and the devices for end-to-end encryption. Omitted if the account has never had any.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub keys: Option<Box<AccountKeys>>,
 }
 
 /// The minted tokens of an account that are no longer valid.
@@ -94,7 +98,7 @@ pub struct Relation {
 
 impl Account {
     /// Builds the export line from a user row, leaving out the user's sessions.
-    pub fn of(user: UserId, row: &UserRow, external_id: Option<String>) -> Account {
+    pub fn of(user: UserId, row: &UserRow, external_id: Option<String>, keys: Option<AccountKeys>) -> Account {
         let UserRow { name, password_phc, created, sessions: _, sign_outs: _, person, access: _ } = row;
         Account {
             user: Number(user.0),
@@ -104,13 +108,14 @@ impl Account {
             person: person.as_ref().map(|person| Base64(person.encode())),
             signed_out: SignedOut::of(row),
             external_id,
+            keys: keys.map(Box::new),
         }
     }
 
     /// Converts this line to a user row. The conversion is lossless if the line has passed verification.
     pub fn row(self) -> UserRow {
         let person = self.person().ok().flatten().map(Arc::new);
-        let Account { user: _, name, password_phc, created_ms, person: _, signed_out, external_id: _ } = self;
+        let Account { user: _, name, password_phc, created_ms, person: _, signed_out, external_id: _, keys: _ } = self;
         let (created, sessions) = (TimeMs(created_ms), Vec::new());
         let sign_outs = signed_out.as_ref().map_or(0, |signed_out| signed_out.all);
         let access = signed_out.map(|signed_out| Arc::new(signed_out.access()));

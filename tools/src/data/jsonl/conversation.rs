@@ -11,6 +11,7 @@ use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, Seq
 use sequencer::state::{ConversationRow, DailyCount, DirectRow, Floor, GroupRow, Recalled, Upkeep};
 use serde::{Deserialize, Serialize};
 
+use super::keys::ConversationKeys;
 use super::paged::{range_of_row, range_to_row};
 use super::settings::Settings;
 use super::value::{HexId, Number};
@@ -80,6 +81,9 @@ pub struct Keep {
     /// The seq_ids of the first and the last root of a thread.
     #[serde(skip_serializing_if = "Option::is_none", default)]
     pub thread_roots: Option<(u64, u64)>,
+    /// Set if the conversation is encrypted.
+    #[serde(skip_serializing_if = "Option::is_none", default)]
+    pub keys: Option<ConversationKeys>,
 }
 
 /// How long records are kept. If both fields are 0, they are kept forever.
@@ -183,6 +187,7 @@ impl Keep {
             thread_roots,
             // An import ends an open call.
             call: _,
+            encryption,
         } = row;
         let Floor { before, ordinal, time, trimmed_at: _ } = floor;
         Some(Keep {
@@ -198,6 +203,7 @@ impl Keep {
             former_inviters: former_inviters.iter().map(|user| Number(user.0)).collect(),
             paged_recalls: paged_recalls.map(range_of_row),
             thread_roots: thread_roots.map(|(first, last)| (first.0, last.0)),
+            keys: encryption.as_deref().map(ConversationKeys::of),
         })
     }
 
@@ -211,6 +217,7 @@ impl Keep {
         let (before, lifetimes, former_inviters) = (SeqId(self.before), self.lifetimes(), self.former_inviters());
         Upkeep {
             call: None,
+            encryption: self.keys.map(|keys| Box::new(keys.row())),
             floor: Floor { before, ordinal: Ordinal(self.ordinal), time: TimeMs(self.time_ms), trimmed_at: changed_at },
             recalled: self.recalled.into_iter().map(recalled).collect(),
             retention: self.retention.map(|Retention { age_ms, records }| sequencer::Retention { age_ms, records }),

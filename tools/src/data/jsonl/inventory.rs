@@ -21,17 +21,23 @@ pub struct Inventory {
     pub reports: usize,
     /// Whether a plain import has added any of the records.
     pub has_plain_records: bool,
+    pub identities: usize,
+    pub encrypted_conversations: usize,
 }
 
 impl Inventory {
     pub fn count(&mut self, line: &Line) {
         match line {
             Line::Export(header) => self.service_keys = header.service_keys.len(),
-            Line::Account(account) => account.person().iter().flatten().for_each(|person| self.count_person(person)),
+            Line::Account(account) => {
+                self.identities += usize::from(account.keys.is_some());
+                account.person().iter().flatten().for_each(|person| self.count_person(person));
+            }
             Line::Report(_) => self.reports += 1,
             Line::Conversation(line) => {
                 let name = ConversationId(line.conversation.0).name();
                 self.system_logs += usize::from(matches!(name, Some(ConversationName::System(_))));
+                self.encrypted_conversations += usize::from(line.upkeep.as_ref().is_some_and(|keep| keep.keys.is_some()));
                 line.settings.iter().for_each(|settings| self.count_avatar(&settings.avatar));
             }
             Line::Record(record) => {

@@ -10,6 +10,7 @@ use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
+use super::keys::KeyItemLine;
 use super::member::Member;
 use super::paged::PagedLine;
 use super::record::{Record, Trimmed};
@@ -44,8 +45,10 @@ pub enum Line {
     Reactor(ReactorLine),
     /// A ban from the preceding conversation. These lines follow the `Reactor` lines.
     Ban(BanLine),
-    /// Further recalled messages or hidden records of the preceding conversation. These lines follow its other lines.
+    /// Further recalled messages or hidden records of the preceding conversation. These lines follow the `Ban` lines.
     Paged(PagedLine),
+    /// An item of the preceding conversation's key log. These lines follow the `Paged` lines.
+    Key(KeyItemLine),
     /// A record.
     Record(Record),
     /// An export line for a range of records that were trimmed (removed from the start of their conversation).
@@ -112,7 +115,7 @@ impl End {
             Line::Member(_) => self.members += 1,
             Line::Record(_) => self.records += 1,
             Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::End(_) => {}
-            Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Paged(_) | Line::Report(_) => {}
+            Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Paged(_) | Line::Key(_) | Line::Report(_) => {}
         }
     }
 }

@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
-use sequencer::state::{Ban, ExternalIdRow, InGroup, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep};
+use sequencer::state::{Ban, ExternalIdRow, InGroup, KeyLogRow, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep};
 use skein_input::foreign_hash::{check_foreign_hash, is_foreign_hash};
 use skein_model::ThreadedExtras;
 
@@ -21,6 +21,7 @@ use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::{Conversation, Keep};
 use super::inventory::Inventory;
+use super::keys::KeyItemLine;
 use super::line::{End, FORMAT, Line};
 use super::member::{Member, Personal, is_draft};
 use super::paged::PagedVerifier;
@@ -139,6 +140,8 @@ struct Verifier {
     /// message of the current conversation, and the value has one count per reaction to that message.
     reacted: HashMap<u64, Vec<u32>>,
     paged: PagedVerifier,
+    /// The items of the current conversation's key log that have not been read yet.
+    key_items: Range<u64>,
     current: Option<CurrentConversation>,
     time_ms: u64,
     last_record: u64,
@@ -174,7 +177,8 @@ impl Verifier {
             | Line::Changed(_)
             | Line::Reactor(_)
             | Line::Ban(_)
-            | Line::Paged(_) => ExportSection::Conversations,
+            | Line::Paged(_)
+            | Line::Key(_) => ExportSection::Conversations,
             Line::Record(_) | Line::Trimmed(_) => ExportSection::Records,
             Line::End(_) => return Ok(()),
         };
@@ -185,6 +189,9 @@ impl Verifier {
             format!("out of order: this line belongs before the {:?} section", self.part).to_lowercase()
         })?;
         self.part = part;
+        if part != ExportSection::Conversations || matches!(line, Line::Conversation(_)) {
+            check_condition(self.key_items.is_empty(), || format!("item {} of a key log is missing", self.key_items.start))?;
+        }
         if !matches!(line, Line::Changed(_) | Line::Reactor(_)) {
             self.check_reacting_user_counts()?;
         }
@@ -203,6 +210,7 @@ impl Verifier {
             Line::Changed(changed) => self.verify_edits_and_reactions(changed),
             Line::Reactor(reactor) => self.verify_reacting_user(reactor),
             Line::Paged(paged) => self.paged.verify(paged),
+            Line::Key(item) => self.verify_key_item(item),
             Line::Record(record) => self.verify_record(record),
             Line::Trimmed(range) => self.verify_trimmed_range(range),
             Line::End(_) => Ok(()),
@@ -221,6 +229,9 @@ impl Verifier {
         check_condition(account.person().is_ok(), || "the person field is not valid account data".into())?;
         check_condition(account.signed_out.as_ref().is_none_or(|signed_out| signed_out.is_valid()), || {
             "the signed_out field has too large a count, too many tokens, or tokens out of order".into()
+        })?;
+        check_condition(account.keys.as_ref().is_none_or(|keys| keys.row(UserId(user)).is_some()), || {
+            "the keys field does not hold valid credentials of this account".into()
         })?;
         self.update_latest_time(account.created_ms);
         self.last_account = user;
@@ -323,6 +334,11 @@ impl Verifier {
                 check_condition(0 < first && first <= last && last < line.last_seq, || "invalid thread_roots".into())?;
                 self.thread_roots.insert(id, first..=last);
             }
+            if let Some(keys) = &keep.keys {
+                let fits = (1..=line.last_seq).contains(&keys.from) && keys.trimmed <= keys.last_item;
+                check_condition(fits && keys.last_item < KeyLogRow::UPLOADS, || "invalid keys".into())?;
+                self.key_items = keys.trimmed + 1..keys.last_item + 1;
+            }
             self.update_latest_time(keep.time_ms);
         }
         if let Some(settings) = &line.settings {
@@ -378,6 +394,12 @@ impl Verifier {
         check_condition(head.members as usize <= MEMBERS_MAX, || format!("more than {MEMBERS_MAX} members"))?;
         self.update_latest_time(member.left_ms);
         Ok(())
+    }
+
+    fn verify_key_item(&mut self, line: &KeyItemLine) -> CheckResult {
+        let number = line.number;
+        check_condition(self.key_items.next() == Some(number), || format!("item {number} of a key log is out of order"))?;
+        check_condition(line.rows().is_some(), || format!("item {number} of a key log is not valid"))
     }
 
     fn verify_ban(&mut self, ban: &BanLine) -> CheckResult {

@@ -15,13 +15,14 @@ use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
 use logstore::segment::Item;
 use logstore::{SegmentSet, items_of, rows_of};
-use sequencer::state::{BanRow, ExternalIdRow, Key, PagedSeqs, ReportKey, ReportRow, SeqPage};
+use sequencer::state::{BanRow, Encryption, ExternalIdRow, Key, KeyLogRow, PagedSeqs, ReportKey, ReportRow, SeqPage};
 use sequencer::store::Row;
 
 use super::account::{Account, Name, PENDING_ACCOUNT_PREFIX, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
+use super::keys::{AccountKeys, KeyItemLine};
 use super::line::{End, FORMAT, Header, Line};
 use super::member::Member;
 use super::paged::{LINE_SEQS_MAX, PagedLine};
@@ -157,12 +158,14 @@ impl<W: Write> ExportWriter<'_, W> {
     fn write_accounts(&mut self) -> anyhow::Result<()> {
         // Most clusters have no external ids, and their exports need no lookups for them.
         let has_external_ids = scan_state_table(self.sets, &Key::ExternalId(UserId(0)))?.next().is_some();
+        let has_keys = scan_state_table(self.sets, &Key::Identity(UserId(0)))?.next().is_some();
         for row in scan_state_table(self.sets, &Key::User(UserId(0)))? {
             if let (Key::User(user), Row::User(row)) = row?
                 && self.is_user_selected(user)
             {
                 let external_id = if has_external_ids { self.external_id_of(user)? } else { None };
-                self.write_line(&Line::Account(Account::of(user, &row, external_id)))?;
+                let keys = if has_keys { self.keys_of(user)? } else { None };
+                self.write_line(&Line::Account(Account::of(user, &row, external_id, keys)))?;
             }
         }
         Ok(())
@@ -175,6 +178,26 @@ impl<W: Write> ExportWriter<'_, W> {
         };
         let claim = self.find_row(&Key::Name(ExternalIdRow::name_key(&id)))?;
         Ok(matches!(claim, Some(Row::Name(claim)) if claim.user == user).then_some(id))
+    }
+
+    fn keys_of(&self, user: UserId) -> anyhow::Result<Option<AccountKeys>> {
+        let Some(Row::Identity(row)) = self.find_row(&Key::Identity(user))? else { return Ok(None) };
+        Ok(AccountKeys::of(&row))
+    }
+
+    fn write_key_log(&mut self, id: ConversationId, keys: &Encryption) -> anyhow::Result<()> {
+        for number in keys.trimmed + 1..=keys.last_item {
+            let missing = || anyhow::anyhow!("item {number} of the key log of conversation {id} is missing or incomplete");
+            let row = |piece| self.find_row(&Key::KeyLog(id, number, piece));
+            let Some(Row::KeyLog(KeyLogRow::Item(item))) = row(0)? else { return Err(missing()) };
+            let mut data = Vec::new();
+            for piece in 1..=item.pieces() {
+                let Some(Row::KeyLog(KeyLogRow::Piece { bytes, .. })) = row(piece)? else { return Err(missing()) };
+                data.extend(bytes);
+            }
+            self.write_line(&Line::Key(KeyItemLine::of(number, *item, data)))?;
+        }
+        Ok(())
     }
 
     /// Reads a row from the shard that has it.
@@ -270,6 +293,7 @@ impl<W: Write> ExportWriter<'_, W> {
             while let Some(row) = pages.next_if(|row| is_at_or_before_conversation(row, id)) {
                 self.write_page(id, &paged, row?)?;
             }
+            row.encryption().map_or(Ok(()), |keys| self.write_key_log(id, keys))?;
         }
         Ok(())
     }

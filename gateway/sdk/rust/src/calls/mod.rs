@@ -18,6 +18,7 @@ use std::num::NonZeroU64;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use skein_ids::ConversationId;
 use skein_model::Code;
@@ -30,7 +31,7 @@ pub use event::{CallEvent, CallStatus};
 use self::known::means_call_is_removed;
 use self::tracker::Tracker;
 use crate::session::{Connect, is_retryable};
-use crate::{Backoff, Call, CallAccess, CallId, CallState, Connection, Error, MessageClock, SessionSender};
+use crate::{CallSignal, Backoff, Call, CallAccess, CallId, CallState, Connection, Error, MessageClock, SessionSender};
 
 /// How long a request is repeated. It covers a failover, and is half of the default time for which a call rings.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -50,6 +51,7 @@ pub struct Calls {
 /// The state that the handles and the task share.
 struct Shared {
     connect: Box<Connect>,
+    cipher: Option<Box<dyn SignalCipher>>,
     endpoint: u64,
     tracker: Mutex<Tracker>,
     /// Wakes the task and the readers of events.
@@ -59,18 +61,25 @@ struct Shared {
     started: Instant,
 }
 
+/// Encrypts and decrypts the data of signals. Each method returns `None` if the conversation is not encrypted.
+pub(crate) trait SignalCipher: Send + Sync {
+    fn seal<'a>(&'a self, signal: &'a CallSignal) -> BoxFuture<'a, Result<Option<String>, Error>>;
+    fn open<'a>(&'a self, signal: &'a CallSignal) -> BoxFuture<'a, Result<Option<String>, Error>>;
+}
+
 impl SessionSender {
     /// Begins to follow the user's calls. Open one for the device, and keep it. The session must have `attach`, and
     /// another task must consume its events. Must be called within a tokio runtime.
     pub fn open_calls(&self) -> Calls {
-        Calls::spawn(self.connector())
+        Calls::spawn(self.connector(), None)
     }
 }
 
 impl Calls {
-    pub(crate) fn spawn(connect: Box<Connect>) -> Calls {
+    pub(crate) fn spawn(connect: Box<Connect>, cipher: Option<Box<dyn SignalCipher>>) -> Calls {
         let shared = Arc::new(Shared {
             connect,
+            cipher,
             endpoint: rand::random::<NonZeroU64>().get(),
             tracker: Mutex::default(),
             changed: Notify::new(),

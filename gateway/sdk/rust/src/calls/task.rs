@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 use super::Shared;
 use super::known::Request;
-use crate::{Call, CallId, Connection, Error};
+use crate::{Call, CallId, CallPush, CallSignal, Connection, Error};
 
 /// Runs until the session ends.
 pub(super) async fn run(shared: Arc<Shared>) {
@@ -38,13 +38,16 @@ async fn run_on_connection(shared: &Shared, connection: &Connection) {
         let due_ms = {
             let mut tracker = shared.tracker.lock();
             while let Some((id, request)) = tracker.take_request(shared.now_ms()) {
-                in_flight.push(async move { (id, send(connection, shared.endpoint, id, request).await) });
+                in_flight.push(async move { (id, send(connection, shared, id, request).await) });
             }
             tracker.next_request_ms()
         };
         tokio::select! {
             push = pushes.next() => match push {
-                Some(push) => shared.change(|tracker, now_ms| tracker.pushed(push, now_ms)),
+                Some(push) => {
+                    let push = open(shared, push).await;
+                    shared.change(|tracker, now_ms| tracker.pushed(push, now_ms));
+                }
                 None => return,
             },
             Some((id, outcome)) = in_flight.next() => {
@@ -68,12 +71,31 @@ async fn expire_rings(shared: &Shared) -> Result<Infallible, Error> {
     }
 }
 
-async fn send(connection: &Connection, endpoint: u64, id: CallId, request: Request) -> Result<Call, Error> {
+async fn send(connection: &Connection, shared: &Shared, id: CallId, request: Request) -> Result<Call, Error> {
     match request {
-        Request::Get => connection.get_call(id, endpoint).await,
-        Request::Signal(signal) => connection.signal_call(signal, endpoint).await,
-        Request::End => connection.end_call(id, endpoint, false).await,
+        Request::Get => connection.get_call(id, shared.endpoint).await,
+        Request::Signal(signal) => connection.signal_call(seal(shared, signal).await?, shared.endpoint).await,
+        Request::End => connection.end_call(id, shared.endpoint, false).await,
     }
+}
+
+async fn seal(shared: &Shared, mut signal: CallSignal) -> Result<CallSignal, Error> {
+    if let Some(cipher) = shared.cipher.as_ref().filter(|_| signal.number != 0) {
+        signal.data = cipher.seal(&signal).await?.unwrap_or(signal.data);
+    }
+    Ok(signal)
+}
+
+/// A signal that does not open counts as a keep-alive, so its sender repeats it.
+async fn open(shared: &Shared, mut push: CallPush) -> CallPush {
+    if let (Some(cipher), CallPush::Signal(signal @ CallSignal { number: 1.., .. })) = (&shared.cipher, &mut push) {
+        match cipher.open(signal).await {
+            Ok(Some(data)) => signal.data = data,
+            Ok(None) => {}
+            Err(_) => (signal.number, signal.data) = (0, String::new()),
+        }
+    }
+    push
 }
 
 async fn sleep_until_due(shared: &Shared, due_ms: Option<u64>) {

@@ -30,6 +30,7 @@ use crate::{CallPush, Error, Refusal, SessionOver, ThreadRoots, Tls};
 
 mod call_pushes;
 mod dial;
+mod encrypted;
 mod hello;
 pub mod ipconf;
 mod liveness;
@@ -118,6 +119,7 @@ struct ConnectionState {
     lacks_rooms: AtomicBool,
     lacks_calls: AtomicBool,
     history_id: Mutex<Bytes>,
+    encrypted: Mutex<encrypted::EncryptedConversations>,
     /// Locked before `outbound`, so that a watch's requests leave in the order of its changes.
     watches: Mutex<Watches>,
     /// Set by the first reader, because most connections have none.
@@ -214,6 +216,7 @@ impl Connection {
             lacks_rooms: AtomicBool::new(false),
             lacks_calls: AtomicBool::new(false),
             history_id: Mutex::default(),
+            encrypted: Mutex::default(),
             watches: Mutex::default(),
             call_pushes: OnceLock::new(),
         });
@@ -253,6 +256,12 @@ impl Connection {
     pub async fn call_any(&self, operation: Operation, request: &Body) -> Result<Written, Error> {
         let answer = self.begin::<()>(operation, request.as_message()).await?.wait_for_raw_body().await?;
         Ok(Written::answer(operation, answer))
+    }
+
+    /// Like `call`, with both bodies encoded.
+    #[cfg(feature = "encryption")]
+    pub(crate) async fn call_encoded(&self, operation: Operation, body: Vec<u8>) -> Result<Bytes, Error> {
+        self.begin::<()>(operation, &encrypted::Encoded(body)).await?.wait_for_raw_body().await
     }
 
     /// Closes the connection. Pending requests fail.
@@ -556,7 +565,7 @@ async fn handle_push(
         return call_pushes::forward(shared, frame);
     }
     let mut roots = ThreadRoots::default();
-    let Some(push) = push::decode_push(frame, &mut roots)? else { return Ok(()) };
+    let Some(push) = push::decode_push(frame, &mut roots, |rows| shared.note_rows(rows))? else { return Ok(()) };
     if let Push::Closing(refusal) = &push {
         shared.calls.lock().closing = Some(refusal.clone());
     }

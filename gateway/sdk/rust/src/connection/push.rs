@@ -116,13 +116,14 @@ struct ThreadedDeliver {
 }
 
 /// Decodes a push, and adds its replies to `roots`. Returns `None` for types this client does not know.
-pub(super) fn decode_push(frame: Frame, roots: &mut ThreadRoots) -> Result<Option<Push>, Error> {
+pub(super) fn decode_push(frame: Frame, roots: &mut ThreadRoots, note_rows: impl Fn(&[proto::Conversation])) -> Result<Option<Push>, Error> {
     let body = frame.body;
     let Some(operation) = Operation::from_number(frame.header.operation) else { return Ok(None) };
     Ok(Some(match operation {
         Operation::Deliver => deliver_from_wire(decode_body(body)?, roots)?,
         Operation::Attached => {
             let attached: proto::Attached = decode_body(body)?;
+            note_rows(&attached.conversations);
             Push::Attached { rows: try_convert_all(attached.conversations)?, slot: attached.slot }
         }
         Operation::CaughtUp => {

@@ -50,13 +50,19 @@ impl Connection {
     /// Returns the 1:1 conversation with a user, creating it if needed.
     pub async fn open_direct(&self, user: UserId) -> Result<Conversation, Error> {
         let body = proto::OpenDirect { user: user.0, name: String::new() };
-        self.call::<proto::Conversation>(Operation::OpenDirect, &body).await?.try_into()
+        self.request_direct(&body).await
     }
 
     /// Returns the 1:1 conversation with the named user, creating it if needed.
     pub async fn open_direct_named(&self, name: &str) -> Result<Conversation, Error> {
         let body = proto::OpenDirect { user: 0, name: name.into() };
-        self.call::<proto::Conversation>(Operation::OpenDirect, &body).await?.try_into()
+        self.request_direct(&body).await
+    }
+
+    async fn request_direct(&self, body: &proto::OpenDirect) -> Result<Conversation, Error> {
+        let row: proto::Conversation = self.call(Operation::OpenDirect, body).await?;
+        self.note_rows(std::slice::from_ref(&row));
+        row.try_into()
     }
 
     /// Lists a page of the user's conversations. `with_left` includes those they have left or have hidden until the
@@ -70,6 +76,7 @@ impl Connection {
         let body = proto::ListConversations { limit, after, with_left };
         let list: proto::ConversationList = self.call(Operation::ListConversations, &body).await?;
         let proto::ConversationList { conversations, next_after, missing_slots } = list;
+        self.note_rows(&conversations);
         Ok(ConversationPage { conversations: try_convert_all(conversations)?, next_after, missing_slots })
     }
 

@@ -15,6 +15,9 @@ impl Connection {
     /// Requests an upload. A retry with the same `request` id returns the same media id. For an avatar, leave the
     /// conversation at its default.
     pub async fn create_media(&self, about: &MediaAbout, request: ClientMsgId) -> Result<Upload, Error> {
+        if !about.name.is_empty() || !about.mime.is_empty() {
+            self.check_takes_plaintext(about.conversation)?;
+        }
         let reply: proto::MediaUpload = self.call(Operation::CreateMedia, &declaration(about, request)).await?;
         Ok(Upload { media: MediaId(reply.media), request: signed_request_from_wire(reply.request)? })
     }

@@ -89,6 +89,9 @@ impl Connection {
     /// Saves a draft for all of the user's devices, until they send a message in that conversation. Empty text clears
     /// it.
     pub async fn set_draft(&self, conversation: ConversationId, text: &str) -> Result<(), Error> {
+        if !text.is_empty() {
+            self.check_takes_plaintext(conversation)?;
+        }
         let body = proto::SetDraft { conversation: conversation_id_to_wire(conversation), text: text.into() };
         self.call::<proto::KeptReply>(Operation::SetDraft, &body).await.map(drop)
     }

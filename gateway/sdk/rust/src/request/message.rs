@@ -29,6 +29,8 @@ struct ThreadedSend {
 impl Connection {
     /// Sends a batch and awaits its durable ack. Returns one outcome per message, in order.
     pub async fn send(&self, epoch: u32, messages: &[Outgoing]) -> Result<Vec<SendOutcome>, Error> {
+        let plain = messages.iter().filter(|message| message.kind != skein_ids::RecordKind::ENCRYPTED);
+        plain.map(|message| message.conversation).try_for_each(|to| self.check_takes_plaintext(to))?;
         self.begin_send(epoch, messages, false).await?.wait().await
     }
 
@@ -78,6 +80,7 @@ impl Connection {
         id: ClientMsgId,
         preview: &str,
     ) -> Result<SeqId, Error> {
+        self.check_takes_plaintext(to)?;
         let body = proto::ForwardMessages {
             conversation: conversation_id_to_wire(conversation),
             seq_ids: messages.iter().map(|seq| seq.0).collect(),
@@ -119,6 +122,7 @@ impl Connection {
         extras: Extras,
         remove_extra: bool,
     ) -> Result<SeqId, Error> {
+        self.check_takes_plaintext(conversation)?;
         let body = proto::EditMessage {
             conversation: conversation_id_to_wire(conversation),
             seq_id: seq.0,

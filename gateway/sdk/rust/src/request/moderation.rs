@@ -48,8 +48,18 @@ impl Connection {
         reason: ReportReason,
         text: &str,
     ) -> Result<bool, Error> {
+        self.report_signed_message((conversation, seq), reason, text, Vec::new()).await
+    }
+
+    pub(crate) async fn report_signed_message(
+        &self,
+        (conversation, seq): (ConversationId, SeqId),
+        reason: ReportReason,
+        text: &str,
+        signed: Vec<u8>,
+    ) -> Result<bool, Error> {
         let (conversation, reason, text) = (conversation_id_to_wire(conversation), reason.name().into(), text.into());
-        let body = proto::ReportMessage { conversation, seq_id: seq.0, reason, text };
+        let body = proto::ReportMessage { conversation, seq_id: seq.0, reason, text, signed_message: signed.into() };
         Ok(!self.call::<proto::ReportReply>(Operation::ReportMessage, &body).await?.duplicate)
     }
 

@@ -18,9 +18,15 @@ mod tables;
 
 pub use attachment::{Attachment, NewFile, NewThumbnail, THUMBNAIL_BYTES_MAX, Thumbnail, pair_thumbnails};
 pub use changed::Changed;
+#[cfg(feature = "encryption")]
+pub use client::Keys;
 pub use client::{Client, Update, Updates};
 pub use description::{DescribedFile, described_files};
 pub use error::StoreError;
+#[cfg(feature = "encryption")]
+pub use skein_keys::keyring::{EnrolledDevice, Notice, NoticeKind, Provenance, SafetyNumber, State as KeysState, Status as KeysStatus};
+#[cfg(feature = "encryption")]
+pub use skein_keys::{DeviceId, RecoveryKey};
 pub use tables::{
     Page, PresentUser, QUEUED_FILE_BYTES_MAX, QUEUED_MESSAGES_MAX, QueueChange, QueueId, QueuedFile, QueuedMessage,
     Store,

@@ -73,6 +73,7 @@ impl StreamWriter {
         if root != SeqId(0) && connection.lacks_threads() {
             return Err(threads_unsupported().into());
         }
+        connection.check_takes_plaintext(conversation)?;
         let text_bytes_max = connection.text_bytes_max();
         let body = proto::OpenStream {
             conversation: conversation_id_to_wire(conversation),

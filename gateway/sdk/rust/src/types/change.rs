@@ -33,6 +33,10 @@ impl Record {
         let is_applied = edit.sent_at == self.changes.edited_at && edit.content == self.content;
         self.changes.edits += u32::from(!is_applied);
         self.changes.edited_at = edit.sent_at;
+        // An encrypted message may open in one version, and not in another.
+        if self.unreadable().or(edit.unreadable()).is_some() {
+            self.kind = edit.content_kind();
+        }
         self.content = edit.content.clone();
         self.extras = edit.extras.clone();
     }

@@ -14,6 +14,7 @@ mod record;
 mod signal;
 mod stream;
 mod thread;
+mod unreadable;
 
 pub(crate) use account::read_claims;
 pub use account::{Tokens, User};
@@ -28,3 +29,4 @@ pub use signal::{Signal, SignalKind};
 pub use stream::{StreamPiece, StreamSnapshot, StreamState};
 pub(crate) use thread::ThreadedHistoryReply;
 pub use thread::{ThreadPage, ThreadRoots, ThreadSummary, ThreadedPage};
+pub use unreadable::Unreadable;

@@ -86,6 +86,7 @@ async fn a_woken_device_declines_crossing_calls_become_one_and_an_older_store_le
 
     // Version 7 has no column for the call.
     let database = rusqlite::Connection::open(server.store_path("bob")).unwrap();
+    database.execute_batch(crate::harness::UNDO_VERSION_9).unwrap();
     database.execute_batch("ALTER TABLE messages DROP COLUMN call; PRAGMA user_version = 7").unwrap();
     let mut bob = server.start_device("bob").await;
     bob.wait_until(|store| store.call(chat, first.1).unwrap().is_some_and(|it| it.state == CallState::Declined)).await;

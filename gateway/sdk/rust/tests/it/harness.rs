@@ -214,3 +214,6 @@ pub async fn post_messages(connection: &Connection, messages: &[Outgoing]) -> Se
     let outcomes = connection.send(1, messages).await.unwrap();
     outcomes.into_iter().map(|outcome| outcome.unwrap().seq_id).max().unwrap()
 }
+
+/// Turns a store into one of version 8.
+pub const UNDO_VERSION_9: &str = "DROP TABLE keys; DROP TABLE encrypted; DROP INDEX waiting_messages; ALTER TABLE messages DROP COLUMN is_waiting;";

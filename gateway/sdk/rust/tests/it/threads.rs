@@ -54,6 +54,7 @@ async fn the_replies_that_an_earlier_release_stored_as_quotes_join_their_threads
     let undo = "DROP INDEX thread_replies; ALTER TABLE messages DROP COLUMN thread; ALTER TABLE queue DROP COLUMN thread; \
                 ALTER TABLE unconfirmed DROP COLUMN thread; ALTER TABLE messages DROP COLUMN call; \
                 PRAGMA user_version = 6";
+    database.execute_batch(crate::harness::UNDO_VERSION_9).unwrap();
     database.execute_batch(undo).unwrap();
 
     let mut bob = server.start_device("bob").await;

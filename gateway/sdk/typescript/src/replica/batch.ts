@@ -39,6 +39,8 @@ export type Change =
   | { type: "verified"; conversation: Uint8Array; upTo: bigint; page: VerifiedPage | undefined }
   /** The server has less text than the stored records of this conversation. */
   | { type: "outdated"; key: string }
+  /** An encrypted message has opened since it was stored. */
+  | { type: "opened"; envelope: Uint8Array; record: proto.Record }
   | { type: "row"; row: proto.Conversation }
   /** The current profiles of `users`. A user without one was deleted. */
   | { type: "profiles"; users: bigint[]; found: proto.Profile[] }
@@ -113,6 +115,8 @@ export class Batch {
         return (await this.#load(change.conversation)).verify(change.upTo, change.page);
       case "outdated":
         return (await this.#load(change.key)).markOutdated();
+      case "opened":
+        return (await this.#load(change.record.conversation)).replaceWaiting(change.envelope, change.record);
       case "row":
         return (await this.#load(change.row.conversation)).replaceRow(change.row, this.nowMs);
       case "profiles":

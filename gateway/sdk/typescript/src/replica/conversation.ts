@@ -11,12 +11,13 @@
 
 import { create, equals } from "@bufbuild/protobuf";
 import { max, min } from "../bigint.js";
+import { equalBytes } from "../bytes.js";
 import * as proto from "../generated/client_pb.js";
 import { fromHex } from "../ids.js";
-import { isCountable, isMessage, targetOf } from "../records.js";
+import { isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
 import { advanceRow, applyChange, hasLostText, isUnread, mentionsUser } from "./rules.js";
-import { SEQ_MAX, type Span, expiries, quotes, reads, receipts, records, rows, spans, unverified } from "./tables.js";
+import { SEQ_MAX, type Span, expiries, quotes, reads, receipts, records, rows, spans, unverified, waiting } from "./tables.js";
 import { ThreadIndex } from "./threads.js";
 
 /** The records of a conversation from `fromSeq` to `toSeq`, inclusive. */
@@ -141,9 +142,23 @@ export class StoredConversation {
     }
   }
 
+  /** Returns a stored message, or the preview at that position. */
+  async findMessage(seqId: bigint): Promise<proto.Record | undefined> {
+    return (await this.getRecord(seqId)) ?? (this.row?.last?.seqId === seqId ? this.row.last : undefined);
+  }
+
+  /** Gives a message that still has this envelope the kind, content and extras of its `opened` form. */
+  async replaceWaiting(envelope: Uint8Array, { seqId, kind, content, extras }: proto.Record): Promise<void> {
+    const message = await this.findMessage(seqId);
+    if (!message || !equalBytes(message.content, envelope)) return;
+    const opened = { ...message, kind, content, extras };
+    if (await this.getRecord(seqId)) await this.#update(opened);
+    else if (this.row) this.row.last = opened;
+  }
+
   /** Removes a message if it has expired. After a restore, its position may belong to another message. */
   async expire(seqId: bigint, nowMs: number): Promise<void> {
-    const record = (await this.getRecord(seqId)) ?? (this.row?.last?.seqId === seqId ? this.row.last : undefined);
+    const record = await this.findMessage(seqId);
     if (!record || this.isVisible(record, nowMs)) return;
     await this.remove(seqId, seqId);
     await this.#eraseQuotesOf(seqId);
@@ -163,6 +178,7 @@ export class StoredConversation {
     this.row = row;
     // A preview expires even if its message is not stored.
     if (row.last) this.#scheduleExpiry(row.last);
+    if (row.last) this.#noteIfWaiting(row.last);
     // Attached rows have no preview.
     if (old?.last && (!row.last || old.headSeq > row.headSeq)) row.last = old.last;
     for (const record of await this.#scan(row.headSeq + 1n, SEQ_MAX)) this.#advanceRow(row, record, nowMs);
@@ -292,6 +308,13 @@ export class StoredConversation {
     }
     records.put(this.transaction, [this.key, seqId], record);
     this.#threads.add(record);
+    this.#noteIfWaiting(record);
+  }
+
+  #noteIfWaiting(record: proto.Record): void {
+    if (unreadableOf(record) !== "waiting" || !isMessage(record)) return;
+    const { conversation, seqId } = record;
+    waiting.put(this.transaction, [this.key, seqId], create(proto.CursorMoveSchema, { conversation, seqId }));
   }
 
   async #update(message: proto.Record): Promise<void> {
@@ -326,6 +349,7 @@ export class StoredConversation {
     if (stored && changed.removed) this.#threads.delete(stored);
     if (stored) await this.#put(changed);
     if (this.row && isPreview) this.row.last = changed;
+    if (isPreview) this.#noteIfWaiting(changed);
   }
 
   #advanceRow(row: proto.Conversation, record: proto.Record, nowMs: number): void {

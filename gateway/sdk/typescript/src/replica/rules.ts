@@ -3,7 +3,7 @@
 import { create, equals } from "@bufbuild/protobuf";
 import { max } from "../bigint.js";
 import * as proto from "../generated/client_pb.js";
-import { Kind, isCountable, isMessage, targetOf } from "../records.js";
+import { Kind, isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
 
 /** Returns `message` after an edit, a recall or a reaction. `message` may already include the change. */
 export function applyChange(message: proto.Record, change: proto.Record, user: bigint): proto.Record {
@@ -19,7 +19,9 @@ export function applyChange(message: proto.Record, change: proto.Record, user: b
   if (change.sentAtMs < changes.editedAtMs) return message;
   const edits = changes.edits + (change.sentAtMs > changes.editedAtMs ? 1 : 0);
   const { content, extras, sentAtMs: editedAtMs } = change;
-  return { ...message, content, extras, changes: { ...changes, edits, editedAtMs } };
+  // An encrypted message may open in one version, and not in another.
+  const { kind } = (unreadableOf(message) ?? unreadableOf(change)) ? (change.edited ?? message) : message;
+  return { ...message, kind, content, extras, changes: { ...changes, edits, editedAtMs } };
 }
 
 /** A reaction record has the new counts, but does not say which reactions are the user's. */

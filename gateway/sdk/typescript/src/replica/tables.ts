@@ -16,6 +16,9 @@
 //     quote/CONVERSATION/QUOTED/SEQ   proto.CursorMove that names a reply which has text of the message QUOTED
 //     reply/CONVERSATION/ROOT/SEQ     proto.ThreadSummary of one stored reply in the thread of ROOT
 //     unverified/CONVERSATION         proto.CursorMove up to which messages may have missed a change
+//     encrypted/CONVERSATION          proto.CursorMove from which the conversation takes no plaintext, for good
+//     waiting/CONVERSATION/SEQ        proto.CursorMove that names an encrypted message which may wait for its key
+//     keys/...                        the rows of the device's keyring, which the crate skein-keys defines
 //     pending/ID                      a message in the offline queue
 //     file/ID/content/INDEX           the bytes of one of its files
 //     file/ID/request/INDEX           the request id of that file's upload
@@ -206,3 +209,6 @@ export const quotes = new Table("quote", protobuf(proto.CursorMoveSchema));
 export const replies = new Table("reply", protobuf(proto.ThreadSummarySchema));
 export const unverified = new Table("unverified", protobuf(proto.CursorMoveSchema));
 export const lostMessages = new Table("lost", protobuf(proto.RecordSchema));
+export const encrypted = new Table("encrypted", protobuf(proto.CursorMoveSchema));
+export const waiting = new Table("waiting", protobuf(proto.CursorMoveSchema));
+export const keyRows = new Table("keys", raw);

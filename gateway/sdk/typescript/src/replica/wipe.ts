@@ -5,7 +5,7 @@
 import { SkeinError } from "../error.js";
 import type { KeyRange, Store, Transaction } from "../store/store.js";
 import { listPending, repairQueue } from "./pending.js";
-import { EVERY_KEY, type Owner, gatewayLists, lostMessages, owners, signInCounts, tokens } from "./tables.js";
+import { EVERY_KEY, type Owner, encrypted, gatewayLists, lostMessages, owners, signInCounts, tokens } from "./tables.js";
 
 const under = (prefix: string): KeyRange => ({ from: `${prefix}/`, to: `${prefix}0` });
 
@@ -13,8 +13,8 @@ export const DRAFTS = under("app/draft");
 const LOST = under("lost");
 /** These lists are in the order of the keys. */
 export const QUEUE = ["counter", "file", "pending"].map(under);
-const UNSENT = ["app/draft", "counter", "file", "lost", "pending"].map(under);
-const IRREPLACEABLE = ["account", "app", "counter", "file", "lost", "pending"].map(under);
+const UNSENT = ["app/draft", "counter", "encrypted", "file", "lost", "pending"].map(under);
+const IRREPLACEABLE = ["account", "app", "counter", "encrypted", "file", "keys", "lost", "pending"].map(under);
 
 /**
  * Deletes everything but the offline queue, the app's drafts and the own messages that a restore may have lost. These
@@ -47,6 +47,7 @@ export async function rebuild(store: Store, known?: Owner): Promise<void> {
       tokens.deleteDamaged(transaction, ["tokens"]),
       signInCounts.deleteDamaged(transaction, ["sign-ins"]),
       lostMessages.deleteDamaged(transaction),
+      encrypted.deleteDamaged(transaction),
       repairQueue(transaction),
     ]);
     const signedIn = await tokens.get(transaction, ["tokens"]);

@@ -3,6 +3,7 @@
 import { checkType } from "../arguments.js";
 import type { Call } from "../call/call.js";
 import type { SkeinError } from "../error.js";
+import type { EncryptionState } from "../encryption/encryption.js";
 import type * as proto from "../generated/client_pb.js";
 import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
@@ -43,6 +44,8 @@ export interface SessionEvents {
   presence: proto.Presence;
   /** A call of the user, on any device, is new to this session or has changed its `state`. */
   call: Call;
+  /** The device's status for encryption, or the notices for the user, have changed. */
+  encryption: EncryptionState;
   status: Status;
   /** The store dropped what it had received, because it was damaged or the server was restored from a backup. */
   reset: undefined;
@@ -63,6 +66,7 @@ export function createSessionEmitter(): Emitter<SessionEvents> {
     typing: new Set(),
     presence: new Set(),
     call: new Set(),
+    encryption: new Set(),
     status: new Set(),
     reset: new Set(),
   });

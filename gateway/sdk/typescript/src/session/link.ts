@@ -221,7 +221,7 @@ export class Link {
     try {
       const hello = await connection.call("hello", {
         version: VERSION,
-        capabilities: ["sparse_cursor", "threads", "rooms", "calls"],
+        capabilities: ["sparse_cursor", "threads", "rooms", "calls", "encryption"],
         token: tokens?.accessToken,
         device: this.options.device,
         deviceClass: isPage() ? WEB_DEVICE_CLASS : 0,

@@ -1,6 +1,7 @@
 // The options of a session.
 
 import { checkAtLeast, checkOptional, checkType, isSet, toUint64, wrongArgument } from "../arguments.js";
+import type { KeysLoader } from "../encryption/encryption.js";
 import type { PlatformOptions } from "../platform/platform.js";
 import type { Store } from "../store/store.js";
 import type { PresentUser, TokensInit } from "./tokens.js";
@@ -38,13 +39,18 @@ export interface SessionOptions extends PlatformOptions {
   pendingBytesMax?: number | undefined;
   /** Changes the URLs that the server signs for files, for a client that reaches the media store under another name. */
   rewriteUrl?: ((url: string) => string) | undefined;
+  /**
+   * Turns on support for end-to-end encryption: pass `loadKeys()` of `skein-client/encryption`. Its WebAssembly is
+   * loaded only when it is needed. Without it, encrypted messages do not open, and none can be sent.
+   */
+  encryption?: KeysLoader | undefined;
 }
 
 export function checkOptions(options: SessionOptions): void {
   checkType(options, "object", "`options`");
   checkStore(options.store);
   checkOptional(options, { ipconf: "boolean", zone: "string", client: "string", deliveryReceipts: "boolean" });
-  checkOptional(options, { fetchTokens: "function", rewriteUrl: "function" });
+  checkOptional(options, { fetchTokens: "function", rewriteUrl: "function", encryption: "function" });
   if (isSet(options.backlog) && !["newest", "all"].includes(options.backlog)) {
     throw new TypeError('`backlog` must be "newest" or "all"');
   }

@@ -15,6 +15,8 @@ import { checkBytes, checkConversation, checkType, isSet, toUint64, wrongArgumen
 import type { Calls } from "../call/call.js";
 import { SessionCalls, chooseEndpoint, findCallRefusal } from "../call/calls.js";
 import { DEFAULT_TIMEOUT_MS } from "../connection.js";
+import type { Encryption } from "../encryption/encryption.js";
+import { type SavedEncryption, SessionEncryption, readSavedEncryption } from "../encryption/session-encryption.js";
 import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
 import { toHex, uuid7 } from "../ids.js";
@@ -74,11 +76,12 @@ interface SavedState {
   /** The conversations that have records but no row. */
   staleRows: Set<string>;
   unknownPeers: bigint[];
+  encryption: SavedEncryption;
 }
 
 /** What a tab tells the others that share its store. They hear everything else from the server. */
 type Notice =
-  { type: "queue"; discardedId: number | undefined } | { type: "expired"; ranges: RecordRange[] } | { type: "owner" };
+  { type: "queue"; discardedId: number | undefined } | { type: "expired"; ranges: RecordRange[] } | { type: "owner" | "keys" };
 
 /** A device that is signed in. It stays connected, keeps its store in sync, and sends the offline queue. */
 export class Session {
@@ -95,6 +98,7 @@ export class Session {
   readonly #sender: Sender;
   readonly #rooms: Rooms;
   readonly #calls: SessionCalls;
+  readonly #encryption: SessionEncryption;
   readonly #housekeeper: Housekeeper;
   readonly #auditor: Auditor;
   readonly #verifier: Chore;
@@ -158,7 +162,14 @@ export class Session {
       caughtUp: () => this.#handleCaughtUp(),
     });
     const caller = { newId: () => this.#clock.newId(), call: this.call.bind(this) };
-    this.#transfers = new Transfers(caller, platform.http, options.rewriteUrl);
+    this.#encryption = new SessionEncryption(this.#replica, saved.encryption, options.encryption, {
+      changed: (state, isOwn) => {
+        this.#emit("encryption", state);
+        if (isOwn) this.#notifyTabs({ type: "keys" });
+      },
+      awaitConnection: () => this.call("ping", {}),
+    });
+    this.#transfers = new Transfers(caller, platform.http, options.rewriteUrl, this.#encryption.files);
     const limits = {
       messages: options.pendingMax ?? DEFAULT_PENDING_MAX,
       fileBytes: options.pendingBytesMax ?? DEFAULT_PENDING_BYTES_MAX,
@@ -201,6 +212,11 @@ export class Session {
   /** Starts and finds audio and video calls. Incoming ones arrive as `call` events. */
   get calls(): Calls {
     return this.#calls;
+  }
+
+  /** End-to-end encryption. It needs the option `encryption`. */
+  get encryption(): Encryption {
+    return this.#encryption;
   }
 
   /** The server's time in milliseconds since 1970. Before the first connection, this device's time. */
@@ -432,6 +448,7 @@ export class Session {
     return new Link({ urls, openSocket, chooser, device, client, timeoutMs }, this.#credentials, this.#clock, {
       cursor: () => this.#receiver.cursor(),
       connected: (connection, hello) => {
+        this.#encryption.connected(connection, hello.history);
         this.#receiver.connected(connection, hello);
         this.#sender.connected(connection, hello.batchMessagesMax);
         for (const part of [this.#housekeeper, this.#verifier, this.#lostMessages]) part.connected(connection);
@@ -443,7 +460,7 @@ export class Session {
         this.#expiry.set(0);
         this.#setStatus({ state: "syncing" });
       },
-      pushed: (push) => this.#handlePush(push),
+      pushed: (push) => this.#encryption.pushed(push, (opened) => this.#handlePush(opened)),
       disconnected: () => this.#disconnectParts(),
       statusChanged: (status) => {
         if (status.state === "offline") this.#rooms.disconnected(status.error);
@@ -552,6 +569,7 @@ export class Session {
   #handleNotice(notice: Notice): void {
     const handle = async () => {
       if (notice.type === "expired") return this.#reportExpired(notice.ranges);
+      if (notice.type === "keys") return this.#encryption.stateChanged(false);
       // Any read also finds out whether the store has a new owner, and then ends the session.
       await this.#sender.reload(notice.type === "queue" ? notice.discardedId : undefined);
       this.#emit("pending", this.pending());
@@ -579,7 +597,7 @@ export class Session {
 
   #disconnectParts(): void {
     const background = [this.#housekeeper, this.#auditor, this.#verifier, this.#lostMessages];
-    for (const part of [this.#receiver, this.#sender, this.#rooms, ...background]) part.disconnected();
+    for (const part of [this.#encryption, this.#receiver, this.#sender, this.#rooms, ...background]) part.disconnected();
   }
 
   #end(error?: SkeinError): Promise<void> {
@@ -615,5 +633,6 @@ async function readSavedState(transaction: Transaction, signIn: SignIn, deviceId
   const staleRows = new Set(stored.map((span) => span.conversation));
   for (const row of listed) staleRows.delete(toHex(row.conversation));
   const unknownPeers = await findUnknownPeers(transaction, listed);
-  return { ...claim, cursor: await cursors.get(transaction, ["session"]), spans: stored, staleRows, unknownPeers };
+  const [cursor, encryption] = await Promise.all([cursors.get(transaction, ["session"]), readSavedEncryption(transaction)]);
+  return { ...claim, cursor, spans: stored, staleRows, unknownPeers, encryption };
 }

@@ -139,8 +139,8 @@ pub(super) async fn change_password(core: &LocalCore, caller: Caller, body: Byte
 pub(super) async fn delete(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::DeleteAccount { password, erase, user } = parse(body)?;
     let user = if caller.role == Role::Admin { UserId(user) } else { caller.user };
-    if caller.role != Role::Admin && !(password.is_empty() && token_suffices_to_delete(core, caller).await?) {
-        check_credentials(core, user, &password).await?;
+    if caller.role != Role::Admin {
+        require_owner(core, caller, &password).await?;
     }
     let (services, erase) = (core.services(), core.deletion().erases_messages(erase));
     match caller.role {
@@ -148,6 +148,14 @@ pub(super) async fn delete(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
         _ => services.delete_own_account(user, erase).await?,
     }
     Ok(BytesMut::new())
+}
+
+/// Checks the proof that a step needs which cannot be undone: the user's password, if they have one.
+pub(super) async fn require_owner(core: &LocalCore, caller: Caller, password: &str) -> Result<(), RequestError> {
+    if password.is_empty() && token_suffices_to_delete(core, caller).await? {
+        return Ok(());
+    }
+    check_credentials(core, caller.user, password).await
 }
 
 /// Whether the caller may delete their account without a password. A key that acts as the user may not.

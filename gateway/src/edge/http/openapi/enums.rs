@@ -41,15 +41,18 @@ pub(super) const ENUMS: &[NamedEnum] = &[
     NamedEnum {
         name: "MessageKind",
         fields: &["Outgoing.kind"],
-        values: EnumValues::From(1, &["Text", "Custom", "Image", "Voice", "Video", "File", "Location", "Card", "Forward"]),
+        values: EnumValues::Numbers(&[
+            (1, "Text"), (2, "Custom"), (3, "Image"), (4, "Voice"), (5, "Video"), (6, "File"), (7, "Location"),
+            (8, "Card"), (9, "Forward"), (11, "Encrypted"),
+        ]),
     },
     NamedEnum {
         name: "RecordKind",
         fields: &["Record.kind", "Edited.kind", "ForwardedMessage.kind", "AskedMessage.kind"],
         values: EnumValues::Numbers(&[
             (1, "Text"), (2, "Custom"), (3, "Image"), (4, "Voice"), (5, "Video"), (6, "File"), (7, "Location"),
-            (8, "Card"), (9, "Forward"), (10, "MergedForward"), (128, "Membership"), (129, "Recall"),
-            (130, "GroupChange"), (135, "Edit"), (136, "Reactions"), (140, "Signal"), (141, "Note"),
+            (8, "Card"), (9, "Forward"), (10, "MergedForward"), (11, "Encrypted"), (128, "Membership"), (129, "Recall"),
+            (130, "GroupChange"), (135, "Edit"), (136, "Reactions"), (137, "Keys"), (140, "Signal"), (141, "Note"),
         ]),
     },
     NamedEnum {

@@ -3,7 +3,7 @@
 //! Invariant: all devices belong to the newest identity, and their serials are below `next_serial`.
 
 use bytes::Bytes;
-use logstore::id::{ConversationId, TimeMs};
+use logstore::id::{ConversationId, TimeMs, UserId};
 use skein_key_formats::{Credential as DeviceCredential, DeviceId, Identity};
 use skein_model::FIXED_LIMITS;
 
@@ -57,6 +57,8 @@ layout!(DeviceKeys { credential, package: SizedBytes });
 impl IdentityRow {
     /// Each device enlarges every tree of its user's conversations. The recovery device does not count.
     pub const DEVICES_MAX: usize = FIXED_LIMITS.enrolled_devices;
+    /// A package with suite 1's keys and a credential has about 450 bytes.
+    pub const PACKAGE_BYTES_MAX: usize = FIXED_LIMITS.key_package_bytes;
     pub(crate) const IDENTITIES_MAX: usize = 16;
     /// A full list takes 16 KiB.
     pub(crate) const WATCHERS_MAX: usize = 1024;
@@ -67,6 +69,20 @@ impl IdentityRow {
 
     pub fn next_serial(&self) -> u32 {
         self.last_serial.saturating_add(1)
+    }
+
+    /// Whether a row from outside the cluster could be this user's.
+    pub fn is_sound(&self, user: UserId) -> bool {
+        let fits = |(at, device): (usize, &EnrolledDevice)| {
+            let DeviceKeys { credential, package } = &device.keys;
+            (credential.user, Some(credential.identity), credential.is_recovery()) == (user, self.identity(), at == 0)
+                && credential.serial <= self.last_serial
+                && package.len() <= IdentityRow::PACKAGE_BYTES_MAX
+        };
+        self.identities.len() <= IdentityRow::IDENTITIES_MAX
+            && self.devices.len() <= IdentityRow::DEVICES_MAX + 1
+            && self.devices.is_empty() == self.identities.is_empty()
+            && self.devices.iter().enumerate().all(fits)
     }
 
     pub fn device(&self, id: DeviceId) -> Option<&EnrolledDevice> {

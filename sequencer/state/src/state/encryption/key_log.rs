@@ -94,7 +94,8 @@ impl ShardState {
         commit_bytes: u32,
         data: &ItemData,
     ) -> Result<bool, Refusal> {
-        let (ChangeKeys { conversation, author, .. }, history) = (*command, self.own.history.unwrap_or_default());
+        let ChangeKeys { conversation, author, .. } = *command;
+        let history = self.own.history.unwrap_or_default();
         let (row, keys) = self.keys_of_member(command)?;
         authorise_write(conversation, author, row, || self.member(conversation, author), self.own.time)?;
         if keys.valid_keys(history).any(|valid| valid == header.id()) {

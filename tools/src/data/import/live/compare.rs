@@ -117,6 +117,10 @@ pub async fn compare(
 
 /// Refuses data that the cluster cannot serve yet. An older release would store foreign hashes without a check.
 pub fn check_format_level(verified: &VerifiedExportSummary, level: Level) -> Result<(), Failure> {
+    if verified.inventory.encrypted_conversations > 0 {
+        let why = "encrypted conversations can be imported only into a new data directory";
+        return Err(Failure::Refused(anyhow::anyhow!("nothing was changed: {why}")));
+    }
     let needs = match () {
         () if level < Level::EIGHTH && (verified.has_foreign_hashes || !verified.external_id_keys.is_empty()) => {
             "external ids, and bcrypt and PBKDF2 hashes, need format level 8"

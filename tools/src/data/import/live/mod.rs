@@ -158,6 +158,7 @@ pub(super) async fn format_level(connection: &Connection) -> Result<Level, Failu
 fn warn_about_left_out(verified: &VerifiedExportSummary, plan: &RemainingImport, level: Level) {
     let inventory = &verified.inventory;
     warn("system logs", inventory.system_logs, "users do not see their earlier notifications");
+    warn("identities for encryption", inventory.identities, "their users must set encryption up again");
     warn("service keys", inventory.service_keys, "create them again");
     warn("the numbers of reports", inventory.reports, "each report gets the next free number");
     warn(

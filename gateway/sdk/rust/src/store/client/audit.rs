@@ -63,7 +63,7 @@ impl Worker {
         for _ in 0..PROBE_ATTEMPTS_MAX {
             let (skipped, known) = (unreadable.clone(), unreadable.len());
             for position in self.shared.with_store(move |store| store.probes_of(user, &skipped)).await? {
-                let Some(page) = HistoryReader::default().read_one(connection, position).await?.into_page() else {
+                let Some(page) = HistoryReader::new(&self.shared).read_one(connection, position).await?.into_page() else {
                     unreadable.push(position.0);
                     continue;
                 };
@@ -90,7 +90,7 @@ impl Worker {
         let Some(query) = self.shared.with_store(move |store| store.next_sweep(conversation)).await? else {
             return Ok(false);
         };
-        let page = HistoryReader::default().read(connection, query).await?.into_page();
+        let page = HistoryReader::new(&self.shared).read(connection, query).await?.into_page();
         let is_readable = page.is_some();
         Ok(self.shared.with_store(move |store| store.apply_sweep(query, page)).await? && is_readable)
     }

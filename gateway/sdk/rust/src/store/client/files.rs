@@ -8,7 +8,7 @@ use skein_model::MediaAbout;
 
 use super::{Client, QueueId, SharedClientState, Store, StoreError};
 use crate::store::{Attachment, NewFile, pair_thumbnails};
-use crate::{Error, Outgoing, Record, TransferProgress, Transfers};
+use crate::{Connection, Error, Outgoing, Record, TransferProgress, Transfers};
 
 impl Client {
     /// Queues a message with one file, like [`Client::send_with_files`]. Its content is `caption`, and its kind follows
@@ -57,10 +57,13 @@ impl Client {
         }
         let connection = self.connection()?;
         let ids: Vec<MediaId> = message.extras.media.iter().copied().map(MediaId).collect();
-        let requests: Vec<_> =
-            ids.iter().map(|&media| connection.get_media(media, Some(message.conversation))).collect();
-        let downloads = try_join_all(requests).await?;
-        Ok(pair_thumbnails(ids.into_iter().zip(downloads.iter().map(|download| MediaAbout::clone(&download.about)))))
+        let requests: Vec<_> = ids.iter().map(|&media| self.describe(&connection, media, message.conversation)).collect();
+        let files = try_join_all(requests).await?;
+        Ok(pair_thumbnails(ids.into_iter().zip(files)))
+    }
+
+    async fn describe(&self, connection: &Connection, media: MediaId, by: ConversationId) -> Result<MediaAbout, StoreError> {
+        self.shared.describe_file(media, &connection.get_media(media, Some(by)).await?).await
     }
 
     /// Downloads a file to the path `to`, like [`Transfers::download_to_file`], and returns its name, type and size.
@@ -74,9 +77,7 @@ impl Client {
     ) -> Result<MediaAbout, StoreError> {
         let connection = self.connection()?;
         let download = connection.get_media(media, conversation).await?;
-        let transfers = self.transfers()?;
-        transfers.download_to_file(&download, to, on_progress).await?;
-        Ok(MediaAbout::clone(&download.about))
+        self.shared.save_download((media, &download), to, on_progress).await
     }
 
     /// The client's HTTP client, for other transfers such as an avatar's upload. It trusts the system's root

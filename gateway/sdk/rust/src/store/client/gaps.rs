@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use skein_ids::{ConversationId, SeqId};
 
+use super::encrypted::Source;
 use super::{SessionConnection, StoreError, Worker};
 use crate::{Connection, Error, HistoryQuery, Record, ThreadRoots};
 
@@ -71,7 +72,8 @@ impl Worker {
     }
 
     async fn store_past_gap(&self, newest: Newest, known: Option<SeqId>) -> Result<(), StoreError> {
-        let Newest { after, records, roots } = newest;
+        let Newest { after, mut records, roots } = newest;
+        self.shared.open_records(records.iter_mut().collect(), &roots, Source::History).await?;
         if !records.is_empty() {
             let is_joined = known.is_none_or(|known| after <= known);
             self.shared.with_store(move |store| store.apply_past_gap(&records, &roots, is_joined)).await?;

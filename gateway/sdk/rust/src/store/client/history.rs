@@ -3,19 +3,21 @@
 //! Invariant: only a failure of the connection is an error. So one damaged conversation delays no other.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use skein_ids::{ConversationId, SeqId};
 use skein_model::Code;
 use tokio::time::Instant;
 
+use super::{SharedClientState, StoreError};
 use crate::{Backoff, Connection, Error, HistoryQuery, ThreadedPage};
 
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(2);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(600);
 
-#[derive(Default)]
 pub(super) struct HistoryReader {
+    client: Arc<SharedClientState>,
     /// The conversations whose last read has failed, and when each may be read again.
     failing: BTreeMap<ConversationId, (Backoff, Instant)>,
 }
@@ -29,11 +31,15 @@ pub(super) enum Answer {
 }
 
 impl HistoryReader {
+    pub(super) fn new(client: &Arc<SharedClientState>) -> HistoryReader {
+        HistoryReader { client: client.clone(), failing: BTreeMap::new() }
+    }
+
     pub(super) async fn read(&mut self, connection: &Connection, query: HistoryQuery) -> Result<Answer, Error> {
-        let answer = match connection.history_with_threads(query).await {
+        let answer = match self.client.read_history(connection, query).await {
             Ok(page) => Answer::Page(page),
-            Err(error) if matches!(error.code(), Some(Code::NoSuchConversation | Code::NotMember)) => Answer::Invisible,
-            Err(error) if error.is_connection_lost() => return Err(error),
+            Err(StoreError::Client(error)) if matches!(error.code(), Some(Code::NoSuchConversation | Code::NotMember)) => Answer::Invisible,
+            Err(StoreError::Client(error)) if error.is_connection_lost() => return Err(error),
             Err(_) => {
                 self.postpone(query.conversation);
                 return Ok(Answer::Postponed);

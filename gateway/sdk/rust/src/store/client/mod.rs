@@ -1,16 +1,16 @@
 //! A client that keeps a [`Store`] in sync with the server, and works while the server is unreachable.
 //!
-//! One task runs seven loops: `receive` stores the session's events, `send` empties the send queue, `upload` uploads the
+//! One task runs eight loops: `receive` stores the session's events, `send` empties the send queue, `upload` uploads the
 //! queue's files, `refresh` fetches the data that the server does not push, `audit` looks for text that it has removed
-//! unannounced, `gaps` reads the messages that follow damaged history, and `expire` deletes expired messages. They all
-//! start over when damage has emptied the store.
+//! unannounced, `gaps` reads the messages that follow damaged history, `expire` deletes expired messages, and
+//! `keys` keeps the keys of encrypted conversations up to date. They all start over when damage has emptied the store.
 //!
 //! Invariants:
 //!
 //! - The application is told of a change only after the change is on disk.
 //! - The client sends nothing until it has confirmed that the signed-in user owns the local store.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -32,10 +32,14 @@ use crate::{
 
 mod audit;
 mod contacts;
+mod encrypted;
 mod expire;
 mod files;
 mod gaps;
 mod history;
+#[cfg_attr(not(feature = "encryption"), path = "without_keys.rs")]
+mod keys;
+mod lanes;
 mod lifecycle;
 mod members;
 mod names;
@@ -48,6 +52,8 @@ mod sign_out;
 mod updates;
 mod upload;
 
+#[cfg(feature = "encryption")]
+pub use keys::Keys;
 pub use updates::{Update, Updates};
 
 /// Maximum number of updates that the application has not consumed. Beyond this, the client stops receiving.
@@ -67,6 +73,8 @@ pub struct Client {
 
 /// The state that the client's handles and its task share.
 struct SharedClientState {
+    #[cfg(feature = "encryption")]
+    this: std::sync::Weak<SharedClientState>,
     store: Store,
     /// The handle for the client's own calls, which cannot write once the store has been emptied.
     fenced_store: Store,
@@ -83,6 +91,9 @@ struct SharedClientState {
     wake_refresh: Notify,
     wake_expire: Notify,
     are_contacts_stale: AtomicBool,
+    /// The store's encrypted conversations, each with the record from which it is.
+    encrypted: parking_lot::Mutex<BTreeMap<ConversationId, SeqId>>,
+    keys: keys::KeysState,
     /// Whether the current connection has caught up. Until then, the link is left to the list and its names.
     is_caught_up: watch::Sender<bool>,
     has_signed_out: AtomicBool,
@@ -117,7 +128,9 @@ impl Client {
         store: Store,
     ) -> (Client, Updates) {
         let changes = store.watch();
-        let shared = Arc::new(SharedClientState {
+        let shared = Arc::new_cyclic(|_this| SharedClientState {
+            #[cfg(feature = "encryption")]
+            this: _this.clone(),
             fenced_store: store.fenced(),
             store,
             control: SessionControl::new(&options),
@@ -131,6 +144,8 @@ impl Client {
             wake_refresh: Notify::new(),
             wake_expire: Notify::new(),
             are_contacts_stale: AtomicBool::new(true),
+            encrypted: Default::default(),
+            keys: Default::default(),
             is_caught_up: watch::Sender::new(false),
             has_signed_out: AtomicBool::new(false),
             session_over: OnceLock::new(),
@@ -177,7 +192,7 @@ impl Client {
     /// Begins to follow the user's calls, until the result is dropped or the client stops. Open one for the device, and
     /// keep it. This works while offline too, and must be called within a tokio runtime.
     pub fn open_calls(&self) -> Calls {
-        Calls::spawn(self.connector())
+        Calls::spawn(self.connector(), self.signal_cipher())
     }
 
     /// Queues a message that the server refused for sending again, as a new message. A lost edit is made again
@@ -226,6 +241,9 @@ impl Client {
     }
 
     async fn add_conversation(&self, conversation: Conversation) -> Result<Conversation, StoreError> {
+        if let Ok(connection) = self.connection() {
+            self.shared.take_encrypted_rows(&connection).await?;
+        }
         let event = Event::Row(Box::new(conversation.clone()));
         self.shared.with_store(move |store| store.apply(&[event])).await?;
         self.shared.wake_refresh.notify_one();
@@ -241,7 +259,7 @@ impl Client {
                 break;
             };
             let query = HistoryQuery { conversation, from, to: SeqId(0), limit, newest_first: true };
-            let page = self.connection()?.history_with_threads(query).await?;
+            let page = self.shared.read_history(&self.connection()?, query).await?;
             let added = self.shared.with_store(move |store| store.prepend_history(conversation, from, page)).await?;
             if let Some(added) = added {
                 self.shared.wake_refresh.notify_one();
@@ -252,7 +270,7 @@ impl Client {
         Ok(0)
     }
 
-    /// Returns the current connection, for requests such as edits and recalls, whose results reach the store as
+    /// Returns the current connection, for requests such as reactions and recalls, whose results reach the store as
     /// events. Fails with [`StoreError::Offline`] while there is none.
     pub fn connection(&self) -> Result<Connection, StoreError> {
         self.shared.link.borrow().as_ref().map(|link| link.connection.clone()).ok_or(StoreError::Offline)
@@ -357,6 +375,8 @@ impl Worker {
         tokens: Arc<dyn TokenSource>,
     ) -> Result<Infallible, StoreError> {
         let mut repairs = self.shared.store.watch_repairs();
+        let encrypted = self.shared.with_store(Store::encrypted_conversations).await?;
+        self.shared.encrypted.lock().extend(encrypted);
         tokio::select! {
             ended = self.receive_events(server, options, tokens) => ended,
             ended = self.send_queued_messages() => ended,
@@ -365,6 +385,7 @@ impl Worker {
             ended = self.audit_periodically() => ended,
             ended = self.read_past_gaps() => ended,
             ended = self.expire_messages() => ended,
+            ended = self.maintain_keys() => ended,
             _ = repairs.changed() => Err(repaired_error()),
             () = self.shared.stop.cancelled() => Err(stopped_error()),
         }

@@ -1,5 +1,6 @@
 //! Runs the session, and stores its events before the application sees them.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,6 +14,11 @@ use crate::{Backlog, Event, Session, SessionOptions, SessionSender, ThreadRoots,
 /// Once a transaction holds this many events, no more are added. The limit is needed because a transaction blocks the
 /// application's reads.
 const TRANSACTION_EVENTS_MAX: usize = 256;
+/// The number of transactions' events that wait while keys are fetched. Beyond it, that request times out, and its messages
+/// open later.
+const READ_AHEAD_MAX: usize = 256;
+
+type TakenEvents = Result<(Vec<Event>, ThreadRoots), StoreError>;
 
 /// Closes the session when dropped. Otherwise the session would keep reconnecting until it had sent all of its queued
 /// messages.
@@ -37,20 +43,36 @@ impl Worker {
         let options = SessionOptions { progress, backlog, attach: true, paces_catch_up: true, ..options };
         let mut session = CloseOnDrop(Session::start_offline(server, options, tokens, self.shared.control.clone()));
         let sender = session.0.sender();
+        let mut read_ahead = VecDeque::new();
         loop {
-            let events = take_events(&mut session.0).await;
+            let events = match read_ahead.pop_front() {
+                Some(events) => events,
+                None => take_events(&mut session.0).await,
+            };
             if let Some(details) = session.0.session_over() {
                 self.shared.session_over.get_or_init(|| details);
             }
             let (events, roots) = events?;
-            let apply =
-                move |store: &Store| Ok(store.apply_unless_repaired(repair_id, &events, &roots)?.then_some(events));
-            let events = self.shared.with_store(apply).await?.ok_or_else(repaired_error)?;
-            self.trigger_background_work_for_events(&events, &sender).await?;
-            for event in events {
-                self.report(Update::Event(event)).await;
+            let roots = Arc::new(roots);
+            for events in split_after_each_greeting(events) {
+                let opening = self.open_events(events, &roots, &sender);
+                let (events, roots) = (while_reading(opening, &mut session.0, &mut read_ahead).await?, roots.clone());
+                let apply =
+                    move |store: &Store| Ok(store.apply_unless_repaired(repair_id, &events, &roots)?.then_some(events));
+                let events = self.shared.with_store(apply).await?.ok_or_else(repaired_error)?;
+                self.trigger_background_work_for_events(&events, &sender).await?;
+                for event in events {
+                    self.report(Update::Event(event)).await;
+                }
             }
         }
+    }
+
+    async fn open_events(&self, events: Vec<Event>, roots: &ThreadRoots, sender: &SessionSender) -> Result<Vec<Event>, StoreError> {
+        if let Some((connection, _)) = sender.current_connection().filter(|_| events.iter().any(|event| matches!(event, Event::Row(_)))) {
+            self.shared.take_encrypted_rows(&connection).await?;
+        }
+        self.shared.open_events(events, roots).await
     }
 
     /// Triggers the work that newly stored events require from the client's other background loops, such as refreshing
@@ -99,15 +121,42 @@ impl Worker {
         let mut link = None;
         if let Some((connection, clock)) = sender.current_connection() {
             self.shared.with_store(move |store| store.save_clock(clock)).await?;
+            let known = self.shared.encrypted.lock().clone();
+            self.shared.mark_encrypted(connection.exchange_encrypted(&known)).await?;
             link = Some(SessionConnection { sender: sender.clone(), connection });
         }
+        self.shared.keys.connected();
         self.shared.link.send_replace(link);
         Ok(())
     }
 }
 
+/// Splits events after each that tells the store its owner or its history. Records are opened with both.
+fn split_after_each_greeting(mut events: Vec<Event>) -> Vec<Vec<Event>> {
+    let mut parts = Vec::new();
+    while let Some(at) = events.iter().position(|event| matches!(event, Event::Online { .. } | Event::Reset { .. })) {
+        let rest = events.split_off(at + 1);
+        parts.push(std::mem::replace(&mut events, rest));
+    }
+    parts.extend((!events.is_empty()).then_some(events));
+    parts
+}
+
+/// Goes on taking the session's events during `work`, which may wait for a reply that comes behind them.
+async fn while_reading<T>(work: impl Future<Output = T>, session: &mut Session, taken: &mut VecDeque<TakenEvents>) -> T {
+    tokio::pin!(work);
+    loop {
+        let has_room = taken.len() < READ_AHEAD_MAX && taken.back().is_none_or(Result::is_ok);
+        tokio::select! {
+            biased;
+            result = &mut work => return result,
+            events = take_events(session), if has_room => taken.push_back(events),
+        }
+    }
+}
+
 /// Waits for an event, and also takes any others that are ready, so that they can all be stored in one disk write.
-async fn take_events(session: &mut Session) -> Result<(Vec<Event>, ThreadRoots), StoreError> {
+async fn take_events(session: &mut Session) -> TakenEvents {
     let mut events = session.next_group().await?;
     let mut roots = session.thread_roots().clone();
     while events.len() < TRANSACTION_EVENTS_MAX

@@ -4,15 +4,20 @@ use std::collections::BTreeSet;
 
 use skein_ids::{SeqId, UserId};
 
+use super::encrypted::Source;
 use super::{Client, Store, StoreError};
-use crate::{Connection, HistoryQuery, SearchPage, SearchQuery, ThreadPage};
+use crate::{Connection, HistoryQuery, SearchPage, SearchQuery, ThreadPage, ThreadRoots};
 
 impl Client {
     /// Like [`Connection::search`], and also stores the senders' profiles for
     /// [`Store::display_name`]. The hits themselves are not stored. Needs a connection.
     pub async fn search_server(&self, query: &SearchQuery) -> Result<SearchPage, StoreError> {
         let connection = self.connection()?;
-        let page = connection.search(query).await?;
+        query.conversation.map_or(Ok(()), |conversation| connection.check_takes_plaintext(conversation))?;
+        let mut page = connection.search(query).await?;
+        // The server can find no encrypted message, so any that it returns is its own work.
+        let encrypted = self.shared.encrypted.lock().clone();
+        page.hits.retain(|hit| encrypted.get(&hit.record.conversation).is_none_or(|from| hit.record.seq_id < *from));
         self.fetch_senders(&connection, page.hits.iter().map(|hit| hit.record.sender).collect()).await?;
         Ok(page)
     }
@@ -21,7 +26,10 @@ impl Client {
     /// [began before the stored history](Store::has_older_in_thread). Needs a connection.
     pub async fn read_thread(&self, root: SeqId, query: HistoryQuery) -> Result<ThreadPage, StoreError> {
         let connection = self.connection()?;
-        let page = connection.thread(root, query).await?;
+        let (mut page, mut roots) = (connection.thread(root, query).await?, ThreadRoots::default());
+        page.replies.records.iter().for_each(|reply| roots.insert(reply, root));
+        let records = page.root.iter_mut().chain(&mut page.replies.records).collect();
+        self.shared.open_records(records, &roots, Source::History).await?;
         let senders = page.root.iter().chain(&page.replies.records).map(|record| record.sender).collect();
         self.fetch_senders(&connection, senders).await?;
         Ok(page)

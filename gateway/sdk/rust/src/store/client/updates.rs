@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use super::{QueueId, StoreError, stopped_error};
 use crate::store::changed::{ChangeWatcher, Changed};
-use crate::{Error, Event, SendOutcome, TransferProgress};
+use crate::{Error, Event, Record, SendOutcome, TransferProgress};
 
 /// A client's updates, in order.
 ///
@@ -43,6 +43,11 @@ pub enum Update {
     /// These parts of the store have changed, for whatever reason, including the application's own calls. Changes are
     /// merged until the application asks for the next update, and come before the other updates that wait.
     Changed(Changed),
+    /// A message that was [waiting](crate::Unreadable::Waiting) for its key has opened, or has turned out never to. Its record
+    /// was reported before, without its content.
+    Opened(Box<Record>),
+    /// The state of the client's `Keys` has changed: the device's status, or the notices for the user.
+    KeysChanged,
     /// The files of a queued message are being uploaded.
     Uploading {
         /// The message's id in the local send queue.

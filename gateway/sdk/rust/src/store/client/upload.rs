@@ -3,13 +3,15 @@
 //! Invariant: a temporary failure is retried for as long as the message is queued. Only a lasting one refuses it.
 
 use std::convert::Infallible;
+use std::io::Cursor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
-use skein_ids::MediaId;
-use skein_model::{Code, UPLOAD_TAKES, Upload};
+use skein_ids::{ClientMsgId, MediaId};
+use skein_model::{Code, MediaAbout, UPLOAD_TAKES, Upload};
 use tokio::fs::File;
+use tokio::io::{AsyncRead, AsyncSeek};
 use tokio::time::{Instant, sleep};
 
 use super::{Store, StoreError, Update, Worker, is_temporary};
@@ -106,14 +108,29 @@ impl Worker {
     ) -> Result<MediaId, StoreError> {
         let (copy, pending) = (open_copy(upload).await?, upload.clone());
         let (request_id, has_begun) = self.shared.with_store(move |store| store.begin_upload(&pending)).await?;
+        if !self.shared.ask_if_encrypted(upload.about.conversation).await? {
+            return self.transfer(connection, (&upload.about, copy), (request_id, has_begun), position).await;
+        }
+        let (about, sealed, key) = self.shared.encrypt_upload(request_id, &upload.path, &upload.about).await?;
+        let media = self.transfer(connection, (&about, Cursor::new(sealed)), (request_id, has_begun), position).await?;
+        self.shared.remember_upload(media, &upload.about, key).await.map(|()| media)
+    }
+
+    async fn transfer(
+        &self,
+        connection: &Connection,
+        (about, copy): (&MediaAbout, impl AsyncRead + AsyncSeek + Send + Unpin + 'static),
+        (request_id, has_begun): (ClientMsgId, bool),
+        position: &Arc<AtomicU64>,
+    ) -> Result<MediaId, StoreError> {
         let clock = self.shared.with_store(Store::clock).await?;
         let transfers = self.shared.transfers()?;
-        let Upload { media, request } = connection.create_media(&upload.about, request_id).await?;
+        let Upload { media, request } = connection.create_media(about, request_id).await?;
         let uploaded = if has_begun { transfers.uploaded_bytes(&request).await? } else { None };
-        if uploaded == Some(upload.about.size) {
+        if uploaded == Some(about.size) {
             return Ok(media);
         }
-        let offset = uploaded.filter(|&offset| offset < upload.about.size).unwrap_or(0);
+        let offset = uploaded.filter(|&offset| offset < about.size).unwrap_or(0);
         let ends_at = request.expires.0.min(clock.server_time(SystemTime::now()).0 + UPLOAD_TAKES.as_millis() as u64);
         match transfers.upload_from(&request, copy, offset, position).await {
             Ok(()) => Ok(media),
@@ -147,7 +164,8 @@ impl Worker {
     }
 
     async fn report_progress(&self, upload: &PendingUpload, position: u64) {
-        let progress = TransferProgress { transferred: upload.bytes_before + position, total: upload.bytes_total };
+        // An encrypted file is a little longer.
+        let progress = TransferProgress { transferred: upload.bytes_before + position.min(upload.about.size), total: upload.bytes_total };
         self.report(Update::Uploading { id: upload.message, progress }).await;
     }
 }

@@ -115,7 +115,7 @@ impl Tables<'_> {
             if self.session_end()? == 0 {
                 return Err(StoreError::OtherUser { owner: User { id, name }, signed_in: user.clone() });
             }
-            self.database.execute_batch("DELETE FROM queue; DELETE FROM unconfirmed")?;
+            self.database.execute_batch("DELETE FROM queue; DELETE FROM unconfirmed; DELETE FROM encrypted")?;
             self.count_removal()?;
             self.changed().everything = true;
         }

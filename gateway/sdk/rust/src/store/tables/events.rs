@@ -7,6 +7,7 @@ use skein_ids::{ConversationId, RecordKind, SeqId};
 use super::account::read_repair_id;
 use super::conversation_row::ConversationRow;
 use super::conversations::decode_row;
+use super::messages::is_stored_itself;
 use super::{Store, StoreError, Tables};
 use crate::{Event, MessageChange, Record, ThreadRoots};
 
@@ -96,6 +97,8 @@ impl Tables<'_> {
             self.apply_recall(record.conversation, recalled.seq_id)
         } else if let Some(change) = &record.change {
             self.apply_change(record, change)
+        } else if !is_stored_itself(record) {
+            Ok(())
         } else {
             self.add_message(row, Record { expires_at: row.expiry_of(record, self.user), ..record.clone() }).map(drop)
         }

@@ -1,7 +1,7 @@
 //! The table `messages`: each conversation's history, with every message in its newest version.
 
 use rusqlite::params;
-use skein_ids::{ConversationId, SeqId, TimeMs, UserId};
+use skein_ids::{ConversationId, RecordKind, SeqId, TimeMs, UserId};
 use skein_model::Changes;
 
 use super::audit::authors_of;
@@ -10,7 +10,7 @@ use super::conversation_row::ConversationRow;
 use super::nicknames::want_nickname;
 use super::search::index_message;
 use super::{Store, StoreError, Tables};
-use crate::{Conversation, Record, StreamState, ThreadedPage};
+use crate::{Conversation, Record, StreamState, ThreadedPage, Unreadable};
 
 /// The largest seq_id that SQLite can compare.
 pub(super) const SEQ_ID_MAX: u64 = i64::MAX as u64;
@@ -141,12 +141,12 @@ impl Tables<'_> {
         quoted_author.map_or(Ok(()), |user| self.want_profile(UserId(user.cast_unsigned()), 0))?;
         let id = self.database.query_row(
             "INSERT INTO messages (conversation, seq_id, sent_at, expires_at, quoted_seq_id, is_countable, \
-                 is_incoming, mentions_user, is_changed, wire, is_streaming, author, quoted_author) \
-             VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13) \
+                 is_incoming, mentions_user, is_changed, wire, is_streaming, author, quoted_author, is_waiting) \
+             VALUES (?1, ?2, ?3, nullif(?4, 0), ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12, ?13, ?15) \
              ON CONFLICT (conversation, seq_id) DO UPDATE \
              SET expires_at = nullif(?4, 0), quoted_seq_id = ?5, is_incoming = ?7, mentions_user = ?8, \
                  is_changed = is_changed OR ?9, wire = ?10, is_streaming = ?11, author = ?12, quoted_author = ?13, \
-                 thread = iif(?14, NULL, thread), call = iif(?14, NULL, call) \
+                 thread = iif(?14, NULL, thread), call = iif(?14, NULL, call), is_waiting = ?15 \
              RETURNING id",
             params![
                 message.conversation.to_bytes(),
@@ -164,6 +164,7 @@ impl Tables<'_> {
                 author,
                 quoted_author,
                 message.removed,
+                message.unreadable() == Some(Unreadable::Waiting),
             ],
             |row| row.get::<_, i64>(0),
         )?;
@@ -273,9 +274,10 @@ impl Tables<'_> {
     }
 }
 
-/// Whether a record gets a row of its own. Edits, reactions and recalls only change the row of their message.
+/// Whether a record gets a row of its own. Edits, reactions and recalls only change the row of their message, and
+/// a record about a key log changes none.
 pub(super) fn is_stored_itself(record: &Record) -> bool {
-    record.change.is_none() && record.recalled.is_none()
+    record.change.is_none() && record.recalled.is_none() && (record.kind != RecordKind::KEYS || record.begins_encryption())
 }
 
 pub(super) fn decode_position(row: &rusqlite::Row<'_>) -> rusqlite::Result<(ConversationId, SeqId)> {

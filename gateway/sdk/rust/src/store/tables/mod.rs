@@ -33,10 +33,13 @@ mod calls;
 mod codec;
 mod conversation_row;
 mod conversations;
+mod encrypted;
 mod events;
 mod file;
 mod files;
 mod gaps;
+#[cfg(feature = "encryption")]
+mod keys;
 mod members;
 mod messages;
 mod nicknames;

@@ -1,5 +1,6 @@
 //! The user's unsent messages: the send queue, its files, and the messages and edits that a restore may have lost.
-//! These rows are carried over, with their owner, when all other data is thrown away.
+//! These rows are carried over, with their owner, when all other data is thrown away. So is the list of encrypted
+//! conversations, and after damage the device's keys.
 //!
 //! Invariant: they are never kept without their owner, because the next user would then send them.
 
@@ -18,6 +19,8 @@ pub(super) struct UnsentMessages {
     queue: CopiedTable,
     files: CopiedTable,
     unconfirmed: CopiedTable,
+    encrypted: CopiedTable,
+    keys: CopiedTable,
 }
 
 /// The rows of a table that could be read.
@@ -31,10 +34,10 @@ struct CopiedTable {
 }
 
 impl UnsentMessages {
-    /// Reads all rows, or fails.
+    /// Reads all rows but the keys, or fails.
     pub(super) fn read(database: &Database) -> Result<UnsentMessages, StoreError> {
-        let mut unsent = UnsentMessages::salvage(database)?;
-        let tables = [&mut unsent.queue, &mut unsent.files, &mut unsent.unconfirmed];
+        let mut unsent = UnsentMessages { keys: CopiedTable::default(), ..UnsentMessages::salvage(database)? };
+        let tables = [&mut unsent.queue, &mut unsent.files, &mut unsent.unconfirmed, &mut unsent.encrypted];
         let failure = tables.into_iter().find_map(|table| table.failure.take());
         failure.map_or(Ok(unsent), |failure| Err(failure.into()))
     }
@@ -47,6 +50,8 @@ impl UnsentMessages {
             queue: CopiedTable::read(database, "queue"),
             files: CopiedTable::read(database, "files"),
             unconfirmed: CopiedTable::read(database, "unconfirmed"),
+            encrypted: CopiedTable::read(database, "encrypted"),
+            keys: CopiedTable::read(database, "keys"),
         })
     }
 
@@ -58,7 +63,12 @@ impl UnsentMessages {
     /// duplicate, because its record may never arrive.
     pub(super) fn write(self, database: &Database) -> Result<(), StoreError> {
         database.execute("UPDATE account SET user = ?1, name = ?2, server_time = ?3, local_time = ?4", self.owner)?;
-        [&self.queue, &self.files, &self.unconfirmed].iter().try_for_each(|table| table.write(database))?;
+        let tables = [&self.queue, &self.files, &self.unconfirmed, &self.encrypted, &self.keys];
+        tables.iter().try_for_each(|table| table.write(database))?;
+        // With keys missing, the device could not read its history. A new enrolment recovers all of them.
+        if self.keys.failure.is_some() {
+            database.execute("DELETE FROM keys WHERE id NOT GLOB 'pin/*'", [])?;
+        }
         database.execute("UPDATE queue SET seq_id = NULL", [])?;
         database.execute("DELETE FROM files WHERE queue_id NOT IN (SELECT id FROM queue)", [])?;
         if self.files.failure.is_some() {

@@ -197,6 +197,7 @@ fn conversation_row(group: u64, head_seq: u64, as_of: u64) -> Row {
         shard: ShardId(0),
         last: None,
         lifetime_ms: 0,
+        encrypted_from: SeqId(0),
     };
     Row::all_of(&[summary]).remove(0)
 }

@@ -9,7 +9,7 @@ use super::{StoreError, audit, search};
 /// Marks a SQLite file as a store: "Skei" in ASCII.
 pub(super) const APPLICATION_ID: i32 = 0x536b_6569;
 /// The script of each version, from 1.
-const SCRIPTS: [&str; 8] = [
+const SCRIPTS: [&str; 9] = [
     include_str!("v1.sql"),
     include_str!("v2.sql"),
     include_str!("v3.sql"),
@@ -18,6 +18,7 @@ const SCRIPTS: [&str; 8] = [
     include_str!("v6.sql"),
     include_str!("v7.sql"),
     include_str!("v8.sql"),
+    include_str!("v9.sql"),
 ];
 /// The version that last changed the contents of the search index.
 const SEARCH_INDEX_VERSION: usize = 4;
