@@ -14,6 +14,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         // Boxed because every record that is delivered has room for these.
         .boxed(".skein.v1.Membership.bans")
         .boxed(".skein.v1.Record.thread")
+        // prost derives these traits only without a list of messages, and `ReportedItem` was released with them.
+        .type_attribute(".skein.v1.Decrypted", "#[derive(Eq, Hash)]")
+        .type_attribute(".skein.v1.ReportedItem", "#[derive(Eq, Hash)]")
         // These types are defined in `skein-model`, because the log stores them in their wire encoding and the services
         // read them.
         .extern_path(".skein.v1.Extras", "::skein_model::Extras")

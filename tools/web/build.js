@@ -39,11 +39,13 @@ await buildPage("src/admin", "src/admin/admin.css", `${outdir}-admin`);
 await buildScript("src/lazy/markdown.ts", join(outdir, "markdown.js"));
 await buildScript("src/lazy/emoji.ts", join(outdir, "emoji.js"), { EMOJI: JSON.stringify(await listEmoji()) });
 await appendFile(join(outdir, "emoji.js"), await listLicences(["node_modules/emojibase-data"]));
+await buildScript("src/lazy/keys.ts", join(outdir, "keys.js"));
+await copyFile(new URL(import.meta.resolve("skein-client/keys.wasm")), join(outdir, "keys.wasm"));
 for (const name of ["app.webmanifest", "icon-192.png", "icon-512.png"])
   await copyFile(join(root, "src", name), join(outdir, name));
 
 const hash = createHash("sha256");
-for (const name of ["index.html", "app.js", "app.css", "icon.svg", "markdown.js", "emoji.js"])
+for (const name of ["index.html", "app.js", "app.css", "icon.svg", "markdown.js", "emoji.js", "keys.js", "keys.wasm"])
   hash.update(await readFile(join(outdir, name)));
 const define = { BUILD_HASH: JSON.stringify(hash.digest("hex").slice(0, 16)) };
 await buildScript("src/worker/sw.ts", join(outdir, "sw.js"), define, "iife");

@@ -224,12 +224,12 @@ operations! {
             handler call::access;
         /// Turns end-to-end encryption on, for good. Every member needs an identity. See `docs/protocol/encryption.md`.
         EncryptConversation = 400, "conversation.encrypt", EncryptConversation => EncryptedFrom, User, Repeats,
-            refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed LimitReached Importing Muted AdminsPost
-                Dissolved,
+            refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed LimitReached Muted AdminsPost,
             limits encrypted_members shard_effects,
             handler keys::encrypt;
         /// Returns the caller's identity and enrolled devices.
         GetAccountKeys = 401, "keys.account", GetAccountKeys => AccountKeys, User, Reads,
+            refuses NoSuchUser,
             handler keys::account;
         /// Enrolls a device for encryption, and binds it to the session. The first device brings the account's identity.
         EnrollDevice = 402, "keys.enroll", EnrollDevice => KeysReply, User, Repeats,
@@ -263,14 +263,14 @@ operations! {
             handler keys::upload;
         /// Adds an entry to a conversation's key log, which makes a new key valid.
         CommitKey = 408, "keys.commit", CommitKey => KeysReply, User, Repeats,
-            refuses NoSuchConversation NotMember NotAllowed TooLong LimitReached Muted AdminsPost Dissolved StaleKey
+            refuses NoSuchConversation NotMember NotAllowed TooLong LimitReached Muted AdminsPost StaleKey
                 UnboundDevice RateLimited,
             limits key_piece_bytes key_pieces member_key_entries member_key_items,
             frame_bounds CommitKey.header,
             handler keys::commit;
         /// Asks the other devices of a conversation for a key whose entry did not open.
         AskForKey = 409, "keys.ask", AskForKey => KeysReply, User, Repeats,
-            refuses NoSuchConversation NotMember NotAllowed TooMany UnboundDevice RateLimited,
+            refuses NoSuchConversation NotAllowed TooMany UnboundDevice RateLimited,
             limits encrypted_members[AskForKey.excluded] member_key_items encrypted_joins,
             frame_bounds AskForKey.key,
             handler keys::ask;

@@ -16,6 +16,7 @@ mod bot;
 mod client;
 mod contact;
 mod device_list;
+mod encryption;
 mod end_to_end;
 mod entries_per_frame;
 mod explain;

@@ -7,9 +7,9 @@ use crate::support::http::{Response, get, request};
 use crate::support::ports::free_addresses;
 use crate::support::test_node::TestNode;
 
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' blob:; \
-    media-src 'self' blob:; connect-src 'self'; worker-src 'self'; manifest-src 'self'; base-uri 'none'; \
-    form-action 'none'; frame-ancestors 'none'";
+const POLICY: &str = "default-src 'none'; script-src 'self' 'wasm-unsafe-eval'; style-src 'self'; \
+    img-src 'self' blob:; media-src 'self' blob:; connect-src 'self'; worker-src 'self'; manifest-src 'self'; \
+    base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 
 #[test]
 fn every_built_file_is_served_with_its_type_and_the_security_headers() {
@@ -23,6 +23,7 @@ fn every_built_file_is_served_with_its_type_and_the_security_headers() {
             "css" => "text/css; charset=utf-8",
             "svg" => "image/svg+xml",
             "png" => "image/png",
+            "wasm" => "application/wasm",
             "webmanifest" => "application/manifest+json",
             other => panic!("no content type is expected for .{other}"),
         };

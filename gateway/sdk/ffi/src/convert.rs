@@ -5,6 +5,7 @@
 
 use std::ops::RangeInclusive;
 
+use skein_client::store::DeviceId;
 use skein_client::{ConversationId, MediaId, SeqId, TimeMs, UserId};
 
 use crate::error::SkeinError;
@@ -26,6 +27,11 @@ pub(crate) fn parse_users(ids: &[String]) -> Result<Vec<UserId>, SkeinError> {
 
 pub(crate) fn parse_media(id: &str) -> Result<MediaId, SkeinError> {
     id.parse().map(MediaId).map_err(|_| not_an_id("media", id, "a decimal number"))
+}
+
+pub(crate) fn parse_device(id: &str) -> Result<DeviceId, SkeinError> {
+    let valid = u128::from_str_radix(id, 16).ok().filter(|_| id.len() == 32);
+    valid.map(|number| DeviceId(number.to_be_bytes())).ok_or_else(|| not_an_id("device", id, "32 hexadecimal digits"))
 }
 
 pub(crate) fn parse_seq(seq: i64) -> Result<SeqId, SkeinError> {

@@ -15,7 +15,8 @@ private val TEST_TIMEOUT = 120.seconds
 class Test(val name: String, val body: suspend Fixture.() -> Unit)
 
 fun main(args: Array<String>) {
-    val tests = accountTests + messageTests + fileTests + peopleTests + roomTests + callTests + lifecycleTests
+    val features = accountTests + messageTests + fileTests + peopleTests + roomTests + callTests + encryptionTests
+    val tests = features + lifecycleTests
     val directory = File(args[1]).apply { mkdirs() }
     val failures = Node(args[0], directory).use { node -> tests.count { !passes(it, node) } }
     println("test result: ${if (failures == 0) "ok" else "FAILED"}. ${tests.size - failures} passed; $failures failed")

@@ -10,7 +10,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use skein_client::store::{
-    Client, NewFile, Page, QueueChange, QueueId, QueuedMessage, Store, StoreError, Update, Updates,
+    Client, NewFile, Page, QueueChange, QueueId, QueuedMessage, RecoveryKey, Store, StoreError, Update, Updates,
 };
 use skein_client::{
     Backlog, ConversationId, Error, Event, HistoryQuery, Options, Outgoing, Record, RecordKind, RefreshingTokens,
@@ -58,6 +58,7 @@ enum Command {
     EditQueued { conversation: String, text: String, new_text: String },
     CancelQueued { conversation: String, text: String },
     RetryQueued { conversation: String, text: String },
+    Enroll { recovery_key: Option<String> },
     SignOut,
 }
 
@@ -177,8 +178,15 @@ async fn run_command(client: &Client, command: Command) -> Result<Value, Failure
             let id = find_queued(client.store(), &conversation, &text)?;
             queue_changed(client.retry(id).await.map(|id| id.is_some()))
         }
+        Command::Enroll { recovery_key } => enroll(client, recovery_key).await,
         Command::SignOut => Ok(client.sign_out().await.map(|_| json!({"event": "signed_out"}))?),
     }
+}
+
+async fn enroll(client: &Client, known: Option<String>) -> Result<Value, Failure> {
+    let key = known.map_or_else(|| Ok(RecoveryKey::generate()), |text| text.parse())?;
+    let error = client.keys().enroll(&key).await.err().map(|error| error.to_string());
+    Ok(json!({"event": "enrolled", "recovery_key": key.to_text(), "error": error}))
 }
 
 /// Lists the stored messages that have a text or a caption.

@@ -1,6 +1,6 @@
 // This SDK's driver for the conformance suite. gateway/sdk/conformance/README.md specifies the lines that it speaks.
 //
-// It runs the SDK without the globals that React Native or a WeChat mini program lacks.
+// It runs the SDK without the globals that React Native or a WeChat mini program lacks, unless it gets `--encryption`.
 
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
@@ -9,7 +9,8 @@ import type { NewFile, PendingMessage, Session, Store, proto } from "skein-clien
 import type { SessionView, Timeline } from "skein-client/view";
 import { barePlatform, removeGlobals } from "./support/bare.js";
 
-removeGlobals();
+const encryption = process.argv.includes("--encryption") && (await import("skein-client/encryption")).loadKeys();
+if (!encryption) removeGlobals();
 const sdk = await import("skein-client");
 const { SqliteStore } = await import("skein-client/sqlite");
 const views = await import("skein-client/view");
@@ -40,6 +41,7 @@ type Command =
   | { command: "list_conversations" }
   | { command: "list_queue"; conversation: string }
   | { command: "sign_out" }
+  | { command: "enroll"; recovery_key?: string }
   | QueueChange;
 
 type QueueChange =
@@ -69,7 +71,7 @@ async function open(command: Open): Promise<Device> {
   const store = await SqliteStore.open(join(command.store, "store.sqlite"));
   // The SDK keeps renewed tokens in the store, and prefers them to older ones.
   const session = await sdk.Session.open({
-    ...barePlatform,
+    ...(encryption ? { encryption } : barePlatform),
     url: command.http,
     store,
     user: { id: command.user },
@@ -172,6 +174,12 @@ async function listConversations(session: Session): Promise<void> {
   write({ event: "conversations", titles: titles.filter(Boolean) });
 }
 
+async function enroll({ encryption }: Session, known: string | undefined): Promise<void> {
+  const key = known ?? (await encryption.createRecoveryKey());
+  const error = await encryption.enroll(key).catch(String);
+  write({ event: "enrolled", recovery_key: key, error });
+}
+
 function queueOf(session: Session, conversation: string): PendingMessage[] {
   return session.pending().filter(({ message }) => toHex(message.conversation) === conversation);
 }
@@ -218,6 +226,8 @@ async function run(device: Device, command: Command): Promise<void> {
     case "cancel_queued":
     case "retry_queued":
       return write({ event: "queue_changed", done: await changeQueue(device.session, command) });
+    case "enroll":
+      return enroll(device.session, command.recovery_key);
     case "sign_out":
       await device.session.signOut();
       return write({ event: "signed_out" });

@@ -34,6 +34,7 @@ impl Fixture {
             ("$long", "x".repeat(600)),
             ("$huge", "x".repeat(32_769)),
             ("$too_many_users", format!("{:?}", [1; 101])),
+            ("$too_many_members", format!("{:?}", [1; 251])),
             ("$too_many_accounts", format!("[{}]", ["{}"; 1001].join(","))),
             ("$too_many_names", format!("{:?}", ["x"; 1001])),
             // Three conversation ids: a group that does not exist, an invalid id, and a 1:1 between two users who do

@@ -16,7 +16,7 @@ macro_rules! embedded {
 }
 
 /// Every file in `tools/web/dist/` and `tools/web/dist-admin/`.
-pub(super) static WEB_FILES: LazyLock<[WebFile; 14]> = LazyLock::new(|| {
+pub(super) static WEB_FILES: LazyLock<[WebFile; 16]> = LazyLock::new(|| {
     [
         embedded!("index.html", "text/html; charset=utf-8"),
         embedded!("app.js", JAVASCRIPT),
@@ -25,6 +25,8 @@ pub(super) static WEB_FILES: LazyLock<[WebFile; 14]> = LazyLock::new(|| {
         embedded!("sw.js", JAVASCRIPT),
         embedded!("markdown.js", JAVASCRIPT),
         embedded!("emoji.js", JAVASCRIPT),
+        embedded!("keys.js", JAVASCRIPT),
+        embedded!("keys.wasm", "application/wasm"),
         embedded!("app.webmanifest", "application/manifest+json"),
         embedded!("icon-192.png", "image/png"),
         embedded!("icon-512.png", "image/png"),

@@ -166,6 +166,7 @@ export interface ReportedItem {
   text: string;
   message?: MessageCopy;
   media: string[];
+  decrypted?: { verified: boolean };
 }
 
 export interface MessageCopy {

@@ -7,6 +7,7 @@ import { t } from "../i18n/index.ts";
 import { Calls } from "./calls.ts";
 import { DraftFiles } from "./draft-files.ts";
 import { Drafts } from "./drafts.ts";
+import { Keys } from "./encryption.ts";
 import { Media } from "./media.ts";
 import { Playback } from "./playback.ts";
 import type { Recording } from "./recorder.ts";
@@ -25,6 +26,7 @@ export class Account extends SessionView {
   readonly calls: Calls;
   readonly drafts: Drafts;
   readonly draftFiles: DraftFiles;
+  readonly keys: Keys;
   readonly media: Media;
   readonly uploads: Uploads;
   readonly playback: Playback;
@@ -36,6 +38,7 @@ export class Account extends SessionView {
     this.calls = new Calls(session);
     this.drafts = new Drafts(session, store);
     this.draftFiles = new DraftFiles(session, store);
+    this.keys = new Keys(session);
     this.media = new Media(session, store, this.connection);
     this.uploads = new Uploads(session);
     this.playback = new Playback(session, this.media);

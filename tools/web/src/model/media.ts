@@ -84,10 +84,7 @@ export class Media {
   /** Downloads a file and hands it to the browser to save. */
   async saveFile(media: bigint, name: string, onProgress?: (progress: TransferProgress) => void): Promise<void> {
     const blob = await this.session.download(media, { onProgress, rewriteUrl });
-    const href = URL.createObjectURL(new Blob([blob], { type: "application/octet-stream" }));
-    Object.assign(document.createElement("a"), { href, download: name }).click();
-    // The browser reads the blob after this function returns, and does not say when it has finished.
-    setTimeout(() => URL.revokeObjectURL(href), 60_000);
+    offerDownload(blob, name);
   }
 
   /** Uploads the centre of a picture as a small square, and returns the value for an `avatar` field. */
@@ -103,7 +100,7 @@ export class Media {
 
   private async fetchInfo(media: bigint): Promise<FileInfo> {
     try {
-      const { name, type, size } = await this.session.call("media.get", { media });
+      const { name, type, size } = (await this.session.encryption.file(media)) ?? (await this.session.call("media.get", { media }));
       return { name, type, size: Number(size) };
     } catch (error) {
       // The message's other files must not wait for one that is gone.
@@ -134,6 +131,14 @@ export class Media {
       void picture.url.then((url) => URL.revokeObjectURL(url), console.debug);
     }
   }
+}
+
+/** Hands a file to the browser to save. */
+export function offerDownload(content: Blob | string, name: string): void {
+  const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  // The browser reads the blob after this function returns, and does not say when it has finished.
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
 /** Returns the media id that an `avatar` field names, if it names one. */

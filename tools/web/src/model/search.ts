@@ -1,4 +1,5 @@
 // One search for messages: on the server or, if the server cannot answer, among the messages on this device.
+// The server cannot search encrypted conversations, so their hits always come from the device.
 //
 // Invariants: results that may be incomplete say so. A hit never shows a text that has been edited or removed since.
 
@@ -21,11 +22,13 @@ const START_DELAY_MS = 250;
 const PAGE_HITS = 20;
 /** Without an index, the server scans a part of the history for each request, and typing starts many searches. */
 const UNASKED_REQUESTS_MAX = 2;
+/** For each encrypted conversation, in a search of all. */
+const ENCRYPTED_HITS_MAX = 200;
 
 export type Hit = Pick<SearchHit, "record" | "text" | "ranges">;
 
 /** A reason to search only this device. */
-export type Fallback = "offline" | "noIndex" | "failed";
+export type Fallback = "offline" | "noIndex" | "failed" | "encrypted";
 
 export interface SearchState {
   /** Newest first. */
@@ -41,6 +44,8 @@ export interface SearchState {
 export class MessageSearch {
   readonly state = signal<SearchState>({ hits: [], running: true, hasMore: false, incomplete: false });
   private after?: Uint8Array;
+  /** The hits in encrypted conversations that are older than the server's so far. */
+  private encryptedHits?: Hit[];
   /** The changes that arrived during a request, which its page may lack. */
   private missed: ((hits: Hit[]) => Hit[])[] = [];
   private stopped = false;
@@ -50,8 +55,10 @@ export class MessageSearch {
     private readonly query: string,
     private readonly conversation: Uint8Array | undefined,
     offline: boolean,
+    private readonly encrypted: Uint8Array[],
   ) {
-    if (offline) this.update({ fallback: "offline" });
+    if (conversation && session.encryption.encryptedFrom(conversation)) this.update({ fallback: "encrypted" });
+    else if (offline) this.update({ fallback: "offline" });
   }
 
   /** Returns a function that stops the search. */
@@ -99,12 +106,32 @@ export class MessageSearch {
     const { session, query, conversation } = this;
     for (let requests = 0; requests < requestsMax && !this.stopped; requests++) {
       const page = await session.searchServer(query, { conversation, limit: PAGE_HITS, after: this.after });
-      const hits = [...this.state.peek().hits, ...this.applyMissed(page.hits)];
+      this.encryptedHits ??= await this.searchEncrypted();
+      const found = this.mergeEncrypted(page.hits, page.nextAfter !== undefined);
+      const hits = [...this.state.peek().hits, ...this.applyMissed(found)];
       this.after = page.nextAfter;
       this.update({ hits, hasMore: this.after !== undefined, error: undefined });
       if (page.missingSlots.length > 0) this.update({ incomplete: true });
       if (!this.after || hits.length >= wanted) return;
     }
+  }
+
+  private async searchEncrypted(): Promise<Hit[]> {
+    const { session, query } = this;
+    const search = async (conversation: Uint8Array) =>
+      (await session.search(query, { conversation, limit: ENCRYPTED_HITS_MAX })).filter(
+        ({ seqId }) => seqId >= (session.encryption.encryptedFrom(conversation) ?? 0n),
+      );
+    const found = this.conversation ? [] : await Promise.all(this.encrypted.map(search));
+    return found.flat().map((record) => markMatches(record, query));
+  }
+
+  /** Adds the encrypted hits that belong in the server's page. */
+  private mergeEncrypted(page: Hit[], hasMore: boolean): Hit[] {
+    const oldestMs = hasMore ? (page.at(-1)?.record.sentAtMs ?? Infinity) : 0n;
+    const due = this.encryptedHits?.filter(({ record }) => record.sentAtMs >= oldestMs) ?? [];
+    this.encryptedHits = this.encryptedHits?.filter(({ record }) => record.sentAtMs < oldestMs);
+    return due.length === 0 ? page : [...page, ...due].sort((a, b) => Number(b.record.sentAtMs - a.record.sentAtMs));
   }
 
   /** Turns to this device, unless the server has already returned a page. */
@@ -135,6 +162,7 @@ export class MessageSearch {
   private change(change: (hits: Hit[]) => Hit[]): void {
     const { hits, running } = this.state.peek();
     if (running) this.missed.push(change);
+    this.encryptedHits &&= change(this.encryptedHits);
     this.update({ hits: change(hits) });
   }
 

@@ -6,6 +6,7 @@ import { baseUrl, storeName } from "../base.ts";
 import { hasCode } from "../errors.ts";
 import { Account } from "../model/account.ts";
 import { listDraftTexts } from "../model/drafts.ts";
+import { loadKeys } from "../model/encryption.ts";
 import { rewriteUrl } from "../model/media.ts";
 import { unsubscribeFromPush } from "../model/push.ts";
 import { navigate, route } from "../route.ts";
@@ -63,7 +64,7 @@ export async function resumeSession(): Promise<void> {
 
 async function openSession(tokens?: proto.Tokens): Promise<void> {
   const store = await openStore();
-  const session = await Session.open({ url: baseUrl, store, tokens, rewriteUrl });
+  const session = await Session.open({ url: baseUrl, store, tokens, rewriteUrl, encryption: loadKeys });
   if (tokens) signIns.postMessage(undefined);
   const account = new Account(session, store);
   session.on("status", (status) => {

@@ -23,10 +23,11 @@ interface Props {
 }
 
 export function FoundMessages({ query, conversation, hasOtherResults }: Props) {
-  const { session, offline, connection } = useAccount();
+  const { session, offline, connection, conversations, keys } = useAccount();
+  const listEncrypted = () => conversations.list.peek().map((row) => row.conversation).filter((id) => keys.isEncrypted(id));
   const [attempt, setAttempt] = useState(0);
   const search = useMemo(
-    () => new MessageSearch(session, query, conversation, offline.value),
+    () => new MessageSearch(session, query, conversation, offline.value, listEncrypted()),
     [query, offline.value, attempt],
   );
   useEffect(() => search.start(), [search]);
@@ -142,8 +143,8 @@ function describeProgress({ hits, hasMore, error, fallback }: SearchState): stri
 }
 
 function describeFallback(fallback: Fallback): string {
-  const { searchedOffline, searchedWithoutIndex, searchedDevice } = t();
-  return { offline: searchedOffline, noIndex: searchedWithoutIndex, failed: searchedDevice }[fallback];
+  const { searchedOffline, searchedWithoutIndex, searchedDevice, searchedEncrypted: encrypted } = t();
+  return { offline: searchedOffline, noIndex: searchedWithoutIndex, failed: searchedDevice, encrypted }[fallback];
 }
 
 function describeFailure(error: unknown): string {

@@ -11,10 +11,9 @@ import { showToast } from "../ui/toast.tsx";
 
 type FileReport = (complaint: { reason: string; text: string }) => Promise<proto.ReportReply>;
 
-export function makeMessageReport({ session }: Account, { conversation, seqId }: proto.Record): MenuItem {
-  return makeAction(t().reportMessage, (complaint) =>
-    session.call("message.report", { conversation, seqId, ...complaint }),
-  );
+export function makeMessageReport({ session, keys }: Account, { conversation, seqId }: proto.Record): MenuItem {
+  const file: FileReport = (complaint) => session.call("message.report", { conversation, seqId, ...complaint });
+  return makeAction(t().reportMessage, file, keys.isEncrypted(conversation) ? t().reportEncryptedText : undefined);
 }
 
 /** With a group's `conversation`, the report includes the user's nickname there. */
@@ -26,11 +25,11 @@ export function makeGroupReport({ session }: Account, conversation: Uint8Array):
   return makeAction(t().reportGroup, (complaint) => session.call("group.report", { conversation, ...complaint }));
 }
 
-function makeAction(label: string, file: FileReport): MenuItem {
-  return { icon: Flag, label, danger: true, run: () => openDialog(<ReportDialog title={label} file={file} />) };
+function makeAction(label: string, file: FileReport, text = t().reportText): MenuItem {
+  return { icon: Flag, label, danger: true, run: () => openDialog(<ReportDialog title={label} text={text} file={file} />) };
 }
 
-function ReportDialog({ title, file }: { title: string; file: FileReport }) {
+function ReportDialog({ title, text, file }: { title: string; text: string; file: FileReport }) {
   async function send(read: (field: string) => string) {
     const { duplicate } = await file({ reason: read("reason"), text: read("text").trim() });
     showToast(duplicate ? t().alreadyReported : t().reportSent);
@@ -38,7 +37,7 @@ function ReportDialog({ title, file }: { title: string; file: FileReport }) {
 
   return (
     <FormDialog title={title} submitLabel={t().sendReport} onSubmit={send}>
-      <p>{t().reportText}</p>
+      <p>{text}</p>
       <Select label={t().reportReason} name="reason" options={{ "": t().chooseReason, ...t().reportReasons }} />
       <Field label={t().reportDetails} name="text" />
     </FormDialog>

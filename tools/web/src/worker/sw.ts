@@ -17,7 +17,7 @@ const CACHE_PREFIX = `skein${BASE_PATH}-app-`;
 const CACHE = CACHE_PREFIX + BUILD_HASH;
 const PATHS = ["/", "/app.js", "/app.css", "/icon.svg", "/markdown.js"].map((path) => BASE_PATH + path);
 /** These are large, and are cached only once the app has asked for them. */
-const LAZY_PATHS = [`${BASE_PATH}/emoji.js`];
+const LAZY_PATHS = ["/emoji.js", "/keys.js", "/keys.wasm"].map((path) => BASE_PATH + path);
 
 self.addEventListener("install", (event) => event.waitUntil(cacheFiles()));
 self.addEventListener("activate", (event) => event.waitUntil(deleteOldCaches()));

@@ -83,7 +83,7 @@ impl SkeinClient {
     }
 
     /// Saves a draft for all of the user's devices, until they send a message. An empty text removes it. Call this when
-    /// the user pauses or leaves, not for each key.
+    /// the user pauses or leaves, not for each key. An encrypted conversation refuses a draft, so keep it in the app.
     pub async fn set_draft(&self, conversation: String, text: String) -> Result<(), SkeinError> {
         let conversation = parse_conversation(&conversation)?;
         self.device.request(move |connection| async move { connection.set_draft(conversation, &text).await }).await

@@ -26,10 +26,7 @@ impl SkeinClient {
             return Ok(Vec::new());
         }
         let described = FileAttachment::described_in(&record.extras).unwrap_or_default();
-        let attachments = self.device.run(|device| async move {
-            let client = device.connected_client().await?;
-            Ok(client.attachments(&record).await?)
-        });
+        let attachments = self.device.request_through_client(|client| async move { client.attachments(&record).await });
         Ok(attachments.await?.into_iter().map(|file| FileAttachment::new(file, &described)).collect())
     }
 

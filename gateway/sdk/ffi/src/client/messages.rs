@@ -78,11 +78,11 @@ impl SkeinClient {
         }
         let replaces_extra = extra.is_some();
         extras.extra = extra.unwrap_or_default();
-        let edit = self.device.change(move |connection, id| async move {
+        let edit = self.device.request_through_client(move |client| async move {
             if replaces_extra {
-                connection.edit_replacing_extra(position, id, text.into(), extras).await
+                client.edit_replacing_extra(position, text.into(), extras).await
             } else {
-                connection.edit(position, id, text.into(), extras).await
+                client.edit(position, text.into(), extras).await
             }
         });
         edit.await.map(drop)

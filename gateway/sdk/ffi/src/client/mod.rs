@@ -6,6 +6,7 @@ mod call;
 mod calls;
 mod contacts;
 mod conversations;
+mod encryption;
 mod files;
 mod groups;
 mod lifecycle;

@@ -24,7 +24,7 @@ pub enum ReportCategory {
 
 #[uniffi::export]
 impl SkeinClient {
-    /// Reports a message to the moderators. Reporting it again changes nothing.
+    /// Reports a message to the moderators. Reporting it again changes nothing. They can read it even if it is encrypted.
     #[uniffi::method(default(text = ""))]
     pub async fn report_message(
         &self,
@@ -33,9 +33,9 @@ impl SkeinClient {
         category: ReportCategory,
         text: String,
     ) -> Result<(), SkeinError> {
-        let (conversation, seq) = parse_position(&conversation, seq)?;
-        let report = self.device.request(move |connection| async move {
-            connection.report_message(conversation, seq, category.into(), &text).await
+        let message = parse_position(&conversation, seq)?;
+        let report = self.device.request_through_client(move |client| async move {
+            client.report_message(message, category.into(), &text).await
         });
         report.await.map(drop)
     }

@@ -143,6 +143,18 @@ impl Device {
         .await
     }
 
+    /// Like [`Device::request`], for the client's methods that need a connection.
+    pub(crate) async fn request_through_client<T, F>(
+        self: &Arc<Self>,
+        request: impl FnOnce(Client) -> F + Send + 'static,
+    ) -> Result<T, SkeinError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        self.run(|device| async move { Ok(request(device.connected_client().await?).await?) }).await
+    }
+
     /// Like [`Device::request`], for a request that needs an id.
     pub(crate) async fn change<T, F>(
         self: &Arc<Self>,

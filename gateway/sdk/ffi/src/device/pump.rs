@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use skein_client::store::{StoreError, Update, Updates};
-use skein_client::{Code, ConversationName, Error, Event, MessageChange, Receipt, Record, TimeMs, User};
+use skein_client::{Code, ConversationName, Error, Event, MessageChange, Receipt, Record, RecordKind, TimeMs, User};
 use tokio::time::{Instant, sleep_until};
 
 use super::Device;
@@ -57,6 +57,11 @@ impl Device {
                 Ok(stored) => ClientEvent::MessageSent { queue_id: id.into(), seq: signed(stored.seq_id.0) },
                 Err(refusal) => ClientEvent::SendRefused { queue_id: id.into(), refusal: refusal.into() },
             }),
+            Update::KeysChanged => self.subscriptions.wake(&[Topic::Encryption]),
+            Update::Opened(record) => self.events.publish(ClientEvent::MessageEdited {
+                conversation: record.conversation.to_string(),
+                seq: signed(record.seq_id.0),
+            }),
             Update::Repaired => self.events.publish_restore(&[]),
             Update::Uploading { id, progress } => {
                 self.change_transient(|transient| transient.set_upload(id, progress.into()));
@@ -94,9 +99,10 @@ impl Device {
 
     fn handle_record(&self, record: Record) {
         let is_expired = record.removed && record.expires_at != TimeMs(0);
+        let is_about_keys = record.kind == RecordKind::KEYS && !record.begins_encryption();
         if let Some(event) = describe_change(&record) {
             self.events.publish(event);
-        } else if !is_expired && !matches!(record.conversation.name(), Some(ConversationName::System(_))) {
+        } else if !is_expired && !is_about_keys && !matches!(record.conversation.name(), Some(ConversationName::System(_))) {
             self.change_transient(|transient| transient.stop_typing(record.conversation, record.sender));
             self.events.publish(Entry::Message(Arc::new(record)));
         }

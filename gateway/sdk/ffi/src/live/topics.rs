@@ -18,6 +18,7 @@ pub(crate) enum Topic {
     /// The send queues of all conversations.
     Queue,
     Contacts,
+    Encryption,
     Conversation(ConversationId),
     Timeline(ConversationId),
     Receipts(ConversationId),

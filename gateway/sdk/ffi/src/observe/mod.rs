@@ -9,6 +9,7 @@
 
 mod calls;
 mod download;
+mod encryption;
 mod events;
 mod feed;
 mod list;
@@ -19,6 +20,7 @@ mod timeline;
 
 pub use calls::CallEventStream;
 pub use download::FileDownload;
+pub use encryption::EncryptionObserver;
 pub use events::EventStream;
 pub(crate) use feed::Feed;
 pub use list::ConversationListObserver;

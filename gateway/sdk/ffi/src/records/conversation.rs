@@ -46,6 +46,9 @@ pub struct ConversationSummary {
     pub message_lifetime_ms: i64,
     /// The users who are typing now.
     pub typing: Vec<UserSummary>,
+    /// Set if the conversation is encrypted. Mark the messages before this `seq` as not encrypted.
+    #[uniffi(default = None)]
+    pub encrypted_from_seq: Option<i64>,
 }
 
 /// A stretch of one conversation's messages.

@@ -3,7 +3,7 @@
 use skein_client::{ReactionCount, ReaderPage, RecordKind, Refusal, StreamState};
 
 use super::{
-    FileAttachment, FileProgress, GroupNotice, MessageCall, MessageThread, OutgoingFile, PendingFile, UserSummary,
+    FileAttachment, FileProgress, GroupNotice, MessageCall, MessageThread, OutgoingFile, PendingFile, UnreadableReason, UserSummary,
     signed_count, to_strings,
 };
 
@@ -77,6 +77,12 @@ pub struct ChatMessage {
     /// Set if this is the stored message of a call. `text` is then English, so word it from this. It cannot be edited.
     #[uniffi(default = None)]
     pub call: Option<MessageCall>,
+    /// Set if the message is encrypted and has not opened. Its kind is then unknown, and it has no content.
+    #[uniffi(default = None)]
+    pub unreadable: Option<UnreadableReason>,
+    /// Whether this is the notice that `sender` has turned encryption on.
+    #[uniffi(default = false)]
+    pub begins_encryption: bool,
 }
 
 /// The result of editing or cancelling a queued message.
@@ -236,7 +242,7 @@ impl From<RecordKind> for MessageKind {
         let sendable = SENDABLE_KINDS.into_iter().find_map(|(ours, theirs)| (theirs == kind).then_some(ours));
         match kind {
             RecordKind::MERGED => MessageKind::Merged,
-            RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED => MessageKind::Notice,
+            RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED | RecordKind::KEYS => MessageKind::Notice,
             _ => sendable.unwrap_or(MessageKind::Unknown),
         }
     }

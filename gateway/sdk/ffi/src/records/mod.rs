@@ -5,6 +5,7 @@
 mod call;
 mod conversation;
 mod device;
+mod encryption;
 mod event;
 mod file;
 mod group;
@@ -18,6 +19,7 @@ mod thread;
 pub use call::{CallCredentials, ChatCall, ChatCallEvent, MessageCall};
 pub use conversation::{ConversationList, ConversationSummary, TimelineSnapshot};
 pub use device::{DeviceKind, SignedInDevice, WebPushProvider};
+pub use encryption::{EncryptionDevice, EncryptionNotice, EncryptionState, MessageProvenance, PeerSafetyNumber, UnreadableReason};
 pub use event::{ClientEvent, UserSignalPage};
 pub use file::{FileAttachment, FileProgress, OutgoingFile, PendingFile};
 pub use group::{GroupBanPage, GroupChanges, GroupDetails, GroupMember, GroupNotice, GroupRole};

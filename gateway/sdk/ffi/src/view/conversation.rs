@@ -78,6 +78,7 @@ impl View<'_> {
             draft: stored.draft,
             message_lifetime_ms: signed(stored.lifetime_ms),
             typing,
+            encrypted_from_seq: self.store.encrypted_from(stored.conversation)?.map(|seq| signed(seq.0)),
         })
     }
 }

@@ -9,7 +9,7 @@ use crate::error::SkeinError;
 use crate::live::Topic;
 use crate::records::{
     ChatMessage, DeliveryStatus, FileAttachment, FileProgress, MessageCall, MessageKind, MessageReaction,
-    MessageStreamState, PendingFile, QuotedMessage, SendRefusal, optional_time, signed, to_strings,
+    MessageStreamState, PendingFile, QuotedMessage, SendRefusal, UnreadableReason, optional_time, signed, to_strings,
 };
 
 impl View<'_> {
@@ -63,7 +63,8 @@ impl View<'_> {
 
     fn describe_message(&mut self, record: &Record, is_own: bool) -> Result<ChatMessage, SkeinError> {
         let (kind, text, extras) = (MessageKind::from(record.kind), text_of(record), &record.extras);
-        let has_data = text.is_none() && kind != MessageKind::Notice && !record.content.is_empty();
+        let unreadable = record.unreadable().map(UnreadableReason::from);
+        let has_data = text.is_none() && kind != MessageKind::Notice && unreadable.is_none() && !record.content.is_empty();
         let (sender, files) = (
             record.membership.as_ref().map_or(record.sender, |change| change.actor),
             FileAttachment::described_in(extras),
@@ -85,7 +86,7 @@ impl View<'_> {
             mentions: to_strings(&extras.mentions),
             mentions_all: extras.mentions_all,
             media: to_strings(&extras.media),
-            extra: if files.is_some() { String::new() } else { extras.extra.clone() },
+            extra: if files.is_some() || unreadable.is_some() { String::new() } else { extras.extra.clone() },
             reactions: record.changes.reactions.iter().cloned().map(MessageReaction::from).collect(),
             edited_at_ms: optional_time(record.changes.edited_at).filter(|_| record.is_edited() && call.is_none()),
             expires_at_ms: optional_time(record.expires_at),
@@ -103,6 +104,8 @@ impl View<'_> {
             thread_root: self.store.thread_root(record.conversation, record.seq_id)?.map(|root| signed(root.0)),
             thread: self.thread_of(record)?,
             call,
+            unreadable,
+            begins_encryption: record.begins_encryption(),
         })
     }
 

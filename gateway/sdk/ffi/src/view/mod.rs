@@ -59,6 +59,11 @@ impl<'a> View<'a> {
         std::mem::take(&mut self.topics)
     }
 
+    /// Notes the topic of something that is read by other means.
+    pub(crate) fn follow(&mut self, topic: Topic) {
+        self.topics.insert(topic);
+    }
+
     fn own_id(&self) -> Option<UserId> {
         self.user.as_ref().map(|user| user.id)
     }

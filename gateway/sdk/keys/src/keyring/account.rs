@@ -19,10 +19,11 @@ use super::{ATTEMPTS_MAX, Failure, Host, Keyring, Notice, busy, ignore_final, re
 use crate::{Credential, Device, DeviceId, RecoveryKey};
 
 /// How far a device is from reading and writing encrypted messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
     /// The server has not been asked yet.
+    #[default]
     Unknown,
     /// The account has no identity. Make a recovery key, have the user save it, and enroll with it.
     NotSetUp,
@@ -35,7 +36,7 @@ pub enum Status {
 }
 
 /// What an app shows about encryption.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct State {
     /// The device's status.

@@ -4,8 +4,10 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use gateway::auth::AdminKey;
 use gateway::config::{Config, Size};
 use gateway::node::Node;
+use sequencer::{Clock, SystemClock};
 use skein_client::store::{Client, Page, Store, StoreError, Update, Updates};
 use skein_client::{
     ClientMsgId, Connection, ConversationId, Event, Greeting, MessageClock, Options, Outgoing, Record, SeqId,
@@ -61,6 +63,10 @@ impl Server {
         connection
     }
 
+    pub async fn connect_as_admin(&self) -> Connection {
+        self.connect_with(AdminKey::load(&self.node.admin_key_file()).unwrap().token(SystemClock.now())).await
+    }
+
     /// Connects as Alice, and opens her conversation with Bob.
     pub async fn open_chat(&self) -> (Connection, ConversationId) {
         let alice = self.connect("alice").await;
@@ -106,7 +112,12 @@ impl Server {
 
     /// Starts a client on the user's store, and waits until it has caught up.
     pub async fn start_device(&self, name: &str) -> Device {
-        let mut device = Device::start(&self.address, self.login(name).await.access_token, &self.store_path(name));
+        self.start_device_through(&self.address, name, name).await
+    }
+
+    /// Like `start_device`, with another address or another store.
+    pub async fn start_device_through(&self, address: &str, name: &str, store: &str) -> Device {
+        let mut device = Device::start(address, self.login(name).await.access_token, &self.store_path(store));
         device.wait_for_update(|update| *update == Update::Event(Event::CaughtUp)).await;
         device
     }

@@ -6,6 +6,8 @@
 mod absence;
 mod calls;
 mod damage;
+mod dishonest_server;
+mod encryption;
 mod files;
 mod harness;
 mod lifecycle;

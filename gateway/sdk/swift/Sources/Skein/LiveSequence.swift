@@ -86,6 +86,7 @@ extension CallEventStream: LiveSource {}
 extension ConnectionObserver: LiveSource {}
 extension ContactsObserver: LiveSource {}
 extension ConversationListObserver: LiveSource {}
+extension EncryptionObserver: LiveSource {}
 extension EventStream: LiveSource {}
 extension FileDownload: LiveSource {}
 extension MembersObserver: LiveSource {}

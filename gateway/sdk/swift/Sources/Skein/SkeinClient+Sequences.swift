@@ -36,6 +36,11 @@ extension SkeinClient {
         LiveSequence(observeConnection(), of: self)
     }
 
+    /// The device's status for encryption, and the notices for the user.
+    public func encryptionUpdates() -> LiveSequence<EncryptionObserver> {
+        LiveSequence(observeEncryption(), of: self)
+    }
+
     /// The user's friends, friend requests and blocked users.
     public func contactUpdates() -> LiveSequence<ContactsObserver> {
         LiveSequence(observeContacts(), of: self)

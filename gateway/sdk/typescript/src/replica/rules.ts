@@ -79,7 +79,7 @@ export function mentionsUser({ extras }: proto.Record, user: bigint): boolean {
 
 /** The preview is the newest message or, without one, the newest record that changes no earlier message. */
 function isBetterPreview(record: proto.Record, preview: proto.Record | undefined): boolean {
-  if (targetOf(record) !== undefined) return false;
+  if (targetOf(record) !== undefined || record.kind === Kind.Keys) return false;
   if (!preview) return true;
   return isCountable(record) === isCountable(preview) ? record.seqId > preview.seqId : isCountable(record);
 }

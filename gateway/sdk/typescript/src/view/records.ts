@@ -3,7 +3,7 @@
 import { fromBinary } from "@bufbuild/protobuf";
 import * as proto from "../generated/client_pb.js";
 import { decodeUtf8, encodeUtf8 } from "../platform/utf8.js";
-import { Kind, isMessage } from "../records.js";
+import { Kind, beginsEncryption, isMessage } from "../records.js";
 
 /** The sender of what a backend or an administrator does. No account has this id. */
 export const SYSTEM_USER = 0n;
@@ -32,7 +32,7 @@ export function isShown(record: proto.Record, nowMs: number): boolean {
   const expired = record.expiresAtMs !== 0n && record.expiresAtMs <= nowMs;
   // A system message that a moderator has removed cannot be told from the system log's other signals.
   if (expired || isMemberData(record) || (record.removed && isSystemLog(record.conversation))) return false;
-  return isMessage(record) || record.membership !== undefined || record.group !== undefined;
+  return isMessage(record) || record.membership !== undefined || record.group !== undefined || beginsEncryption(record);
 }
 
 /** Tells whether a record changes the data that another app keeps for a member, which means nothing to a user. */

@@ -347,6 +347,34 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     (
+        "conversation.encrypt",
+        &[
+            ("ben", r#"{"conversation": "$ben_and_nobody"}"#, Code::NoSuchUser),
+            ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$left"}"#, Code::NotMember),
+            ("ada", r#"{"conversation": "$group"}"#, Code::NotAllowed),
+        ],
+    ),
+    ("keys.account", &[("boss", "{}", Code::NoSuchUser)]),
+    ("keys.enroll", &[("ada", "{}", Code::BadField), ("boss", "{}", Code::NoSuchUser)]),
+    ("keys.bind", &[("ada", r#"{"enrolled": "$nothing"}"#, Code::StaleKey), ("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser)]),
+    ("keys.remove", &[("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser)]),
+    ("keys.get", &[("ada", r#"{"users": $too_many_users}"#, Code::TooMany)]),
+    (
+        "keys.roster",
+        &[
+            ("eve", r#"{"conversation": "$group"}"#, Code::NoSuchConversation),
+            ("eve", r#"{"conversation": "$left"}"#, Code::NotMember),
+            ("ada", r#"{"conversation": "$group"}"#, Code::NotAllowed),
+        ],
+    ),
+    ("keys.upload", &[("ada", r#"{"conversation": "$group", "piece": 200}"#, Code::TooLong)]),
+    ("keys.commit", &[("ada", r#"{"conversation": "$group"}"#, Code::BadField)]),
+    ("keys.ask", &[("ada", r#"{"conversation": "$group", "key": "$nothing", "excluded": $too_many_members}"#, Code::TooMany)]),
+    ("keys.share", &[("ada", r#"{"conversation": "$group", "data": {"pieces": 99}}"#, Code::TooLong)]),
+    ("keys.log", &[]),
+    ("keys.read", &[]),
+    (
         "receipt.delivered",
         &[
             ("ben", r#"{"moves": [{"conversation": "$group", "seq_id": 99}]}"#, Code::CursorAhead),

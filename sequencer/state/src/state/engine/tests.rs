@@ -66,7 +66,7 @@ fn the_digest_keeps_its_value_wherever_the_rows_are() {
 fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
     let rows = delta(&full_state())
         .into_iter()
-        .filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..) | Key::Thread(..) | Key::Watcher(..))));
+        .filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..) | Key::Thread(..) | Key::Watcher(..) | Key::Identity(..) | Key::KeyLog(..))));
     assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
 }
 
@@ -115,6 +115,7 @@ fn full_state() -> ShardState {
     add_group(&mut state);
     add_message_rows(&mut state);
     add_account(&mut state);
+    add_encryption_rows(&mut state);
     add_resident_rows(&mut state);
     apply(&mut state, Command::Erase { user: BOB });
     apply(&mut state, Command::Redact(Box::new(Redaction::Row { user: BOB, key: Key::User(ANN), texts: Vec::new() })));
@@ -169,6 +170,26 @@ fn add_account(state: &mut ShardState) {
     state.tables.tokens.insert(ConversationId::system(ANN), PushTokensRow(vec![token]));
     state.tables.uploads.insert(ANN, UploadsRow { day: 2, bytes_on_day: 3, open: vec![(FILE, NOW)] });
     state.tables.user_shards.insert(ANN, UserShardsRow::default().with(ShardId(2)).unwrap());
+}
+
+fn add_encryption_rows(state: &mut ShardState) {
+    use skein_key_formats::{Credential, Header};
+    let credential = Credential::decode_stored(&[1; Credential::BYTES]).unwrap();
+    let keys = DeviceKeys { credential, package: "package".into() };
+    let (identities, devices) = (vec![credential.identity], vec![EnrolledDevice { keys, enrolled: NOW, session: 5, bound: NOW }]);
+    state.tables.identities.insert(ANN, IdentityRow { identities, last_serial: 2, devices, watchers: vec![GROUP] });
+    let (device, header) = (credential.id(), Header::new(GROUP, None, [2; 32]));
+    let kinds = [
+        KeyLogItemKind::Entry { header, commit_bytes: 3, follows_change: true },
+        KeyLogItemKind::Ask { device, key: header.id(), excluded: vec![BOB], is_answered: true },
+        KeyLogItemKind::Share { user: BOB, device, key: header.id() },
+    ];
+    for (number, kind) in (2..).zip(kinds) {
+        let item = KeyLogItem { author: ANN, seq: SeqId(6), bytes: 4, kind };
+        state.tables.key_logs.insert((GROUP, number, 0), KeyLogRow::Item(Box::new(item)));
+    }
+    state.tables.key_logs.insert((GROUP, 1, 0), KeyLogRow::Empty);
+    state.tables.key_logs.insert((GROUP, 2, 1), KeyLogRow::Piece { upload: 7, bytes: "data".into() });
 }
 
 fn add_resident_rows(state: &mut ShardState) {

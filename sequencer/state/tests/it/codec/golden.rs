@@ -138,7 +138,10 @@ fn every_command_requires_its_expected_format_level() {
             26 if matches!(&command, Command::Redact(step) if matches!(**step, Redaction::Changes { .. } | Redaction::SentGreeting { .. })) => {
                 Level::ELEVENTH
             }
-            173 | 216..=219 | 221 | 222 | 249 => Level::ELEVENTH,
+            100..=104 | 173 | 216..=219 | 221 | 222 | 249 => Level::ELEVENTH,
+            10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::DevicesChanged { .. })) => {
+                Level::ELEVENTH
+            }
             26 => Level::SECOND,
             220 => Level::EIGHTH,
             130..=132 => Level::THIRD,
@@ -189,6 +192,8 @@ fn all_golden_cases() -> impl Iterator<Item = GoldenCase> {
         split_cases,
         stream_cases,
         call_cases,
+        device_cases,
+        key_cases,
         group_edit_cases,
         extra_and_pin_cases,
         member_cases,
@@ -257,6 +262,7 @@ fn effect_cases() -> Vec<GoldenCase> {
         (Effect::BotOwned { bot: BEN, owner: ANN, rests: true }, le![40u8, 103u64, 102u64, true]),
         (Effect::BotGone { bot: BEN, owner: ANN }, le![41u8, 103u64, 102u64]),
         (Effect::Placed { user: ANN, shard: ShardId(4) }, le![166u8, 102u64, 4u16]),
+        (Effect::DevicesChanged { conversation: CHAT, user: ANN }, le![105u8, 101u128, 102u64]),
     ];
     let carry = |effect| Command::Effects { from: ShardId(1), incarnation: 2, first: 3, effects: vec![effect] };
     effects.map(|(effect, bytes)| (carry(effect), 10, le![1u16, 2u64, 3u64, 1u32, bytes])).into()
@@ -552,6 +558,39 @@ fn call_cases() -> Vec<GoldenCase> {
         change(CallChange::End { user: BEN, endpoint: Some(2), silence_ms: 3 }, le![3u8, 103u64, true, 2u64, 3u64]),
         change(CallChange::TimeOut { heard_at: None }, le![4u8, false]),
     ]
+}
+
+fn device_cases() -> Vec<GoldenCase> {
+    use skein_key_formats::{Credential as DeviceCredential, DeviceId};
+    use skein_state::DeviceStep;
+    let (user, session, device, bytes) = (ANN, Credential::Session(2), DeviceId([3; 16]), [1u8; 141]);
+    let keys = skein_state::state::DeviceKeys { credential: DeviceCredential::decode_stored(&bytes).unwrap(), package: "p".into() };
+    let enroll = DeviceStep::Enroll { user, session, device: keys.clone(), recovery: Some(keys), replaces: true };
+    let steps = [
+        (enroll, 100, le![102u64, 0u8, 2u64, bytes, "p", true, bytes, "p", true]),
+        (DeviceStep::Bind { user, session, device }, 101, le![102u64, 0u8, 2u64, [3u8; 16]]),
+        (DeviceStep::Remove { user, device }, 102, le![102u64, [3u8; 16]]),
+        (DeviceStep::Watch { conversation: CHAT, users: vec![BEN] }, 103, le![101u128, 1u32, 103u64]),
+    ];
+    steps.map(|(step, kind, fields)| (Command::Device(Box::new(step)), kind, fields)).into()
+}
+
+fn key_cases() -> Vec<GoldenCase> {
+    use skein_key_formats::{DeviceId, Header, KeyId};
+    use skein_state::{ChangeKeys, ItemData, KeysChange};
+    let (header, data) = (Header::decode(&[1; 98]).unwrap(), ItemData { upload: 4, uploaded: 5, last: "end".into() });
+    let commit = KeysChange::Commit { header, changes: 2, commit_bytes: 3, data: data.clone() };
+    let ask = KeysChange::Ask { device: DeviceId([1; 16]), key: KeyId([2; 16]), excluded: vec![BEN] };
+    let changes = [
+        (KeysChange::Encrypt, le![1u8]),
+        (KeysChange::Upload { upload: 1, piece: 2, bytes: "piece".into() }, le![2u8, 1u64, 2u8, "piece"]),
+        (commit, le![3u8, [1u8; 98], 2u64, 3u32, 4u64, 5u8, "end"]),
+        (ask, le![4u8, [1u8; 16], [2u8; 16], 1u32, 103u64]),
+        (KeysChange::Share { ask: 1, data }, le![5u8, 1u64, 4u64, 5u8, "end"]),
+        (KeysChange::Trim { after: 1, pieces: vec![2] }, le![6u8, 1u64, 1u32, 2u8]),
+    ];
+    let command = |change| Command::ChangeKeys(Box::new(ChangeKeys { conversation: CHAT, author: ANN, request: REQUEST, change }));
+    changes.map(|(change, fields)| (command(change), 104, le![101u128, 102u64, 104u128, fields])).into()
 }
 
 fn metadata_copy_cases() -> Vec<GoldenCase> {

@@ -12,6 +12,7 @@ mod clocks;
 mod dedup;
 mod direct;
 mod effects;
+mod encryption;
 mod external_ids;
 mod extra_and_pins;
 mod followers;

@@ -168,6 +168,11 @@ function Details({ number }: { number: number }) {
 function Content({ item, files }: { item: ReportedItem; files: ReportedFile[] }) {
   return (
     <>
+      {item.decrypted && (
+        <Status tone={item.decrypted.verified ? "good" : "warning"}>
+          {item.decrypted.verified ? "Verified: its sender signed it" : "Not verified: the reporter may have made it up"}
+        </Status>
+      )}
       <LongText text={item.message ? describeMessage(item.message) : item.text} />
       {item.media.map((media) => {
         const file = files.find((file) => file.media === media);

@@ -2,8 +2,9 @@
 
 import { useSignal } from "@preact/signals";
 import { Copy, Forward, MessagesSquare, Pencil, Reply, SmilePlus, Trash2, Undo2, Users } from "lucide-preact";
-import { callStatusOf, Kind, streamStateOf, threadOf, toHex, type proto } from "skein-client";
+import { callStatusOf, Kind, streamStateOf, threadOf, toHex, unreadableOf, type proto } from "skein-client";
 import { canManage, cutPreview, readText, SYSTEM_USER } from "skein-client/view";
+import { UserError } from "../../errors.ts";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
 import type { Account } from "../../model/account.ts";
@@ -36,6 +37,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   const isFromOtherUser = message.sender !== me && message.sender !== SYSTEM_USER;
   const isGrowing = streamStateOf(message) === "open";
   const isCall = callStatusOf(message) !== undefined;
+  const canCopy = !isGrowing && !isCall && !unreadableOf(message);
   const text = isCall ? "" : readText(message);
   const reactions = REACTIONS.map((emoji) => {
     return { emoji, label: t().reactWith(emoji), run: () => toggleReaction(account, message, emoji) };
@@ -66,7 +68,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
       Boolean(message.changes?.reactions.length) && { icon: Users, label: t().whoReacted, run: showReactors },
       text !== "" && isSecureContext && { icon: Copy, label: t().copy, run: copy },
       // A copy would outlive a disappearing message.
-      message.expiresAtMs === 0n && !isGrowing && !isCall && { icon: Forward, label: t().forward, run: forward },
+      message.expiresAtMs === 0n && canCopy && { icon: Forward, label: t().forward, run: forward },
       row !== undefined && conversations.canPin(row) && makePinAction(account, row, seqId),
       active && isEditable(message, me) && { icon: Pencil, label: t().edit, run: () => chat.startEdit(message) },
       isFromOtherUser && makeMessageReport(account, message),
@@ -120,12 +122,13 @@ function ForwardDialog({ message }: { message: proto.Record }) {
 }
 
 /** Sends a copy without the original's quote and mentions. Only the server can copy a merged forward. */
-function forwardMessage({ session }: Account, message: proto.Record, to: Uint8Array): Promise<unknown> {
+function forwardMessage({ session, keys }: Account, message: proto.Record, to: Uint8Array): Promise<unknown> {
   const { conversation, seqId, kind, content, extras } = message;
   // The server keeps a bundle's files, and the mark of an interrupted text.
-  if (kind === Kind.MergedForward || streamStateOf(message) === "interrupted") {
-    return session.call("message.forward", { conversation, seqIds: [seqId], toConversation: to });
-  }
+  const needsServer = kind === Kind.MergedForward || streamStateOf(message) === "interrupted";
+  if ((needsServer || extras?.media.length) && (keys.isEncrypted(conversation) || keys.isEncrypted(to)))
+    throw new UserError(t().cannotForwardEncrypted);
+  if (needsServer) return session.call("message.forward", { conversation, seqIds: [seqId], toConversation: to });
   const preview = extras?.preview || cutPreview(readText(message));
   const copied = { preview, media: extras?.media, extra: readDescriptions(extras).size > 0 ? extras?.extra : "" };
   return session.enqueue(to, { kind: kind === Kind.Text ? Kind.Forward : kind, content, extras: copied });

@@ -1,7 +1,7 @@
 // The open conversation: its header, timeline and composer.
 
 import { useSignal, useSignalEffect } from "@preact/signals";
-import { ArrowLeft, ArrowUpToLine, Info, Search } from "lucide-preact";
+import { ArrowLeft, ArrowUpToLine, Info, Lock, Search } from "lucide-preact";
 import { useEffect, useMemo } from "preact/hooks";
 import type { proto } from "skein-client";
 import { canManage, countUnread, isGroup, isSystemLog } from "skein-client/view";
@@ -13,6 +13,7 @@ import { ConversationAvatar } from "../avatar.tsx";
 import { CallButtons } from "../call/chat.tsx";
 import { useAccount } from "../context.ts";
 import { describePresence, describeTyping } from "../describe.ts";
+import { EncryptionBar } from "../encryption/chat.tsx";
 import { Rejoin } from "../join.tsx";
 import { Composer } from "./composer.tsx";
 import { PinBar } from "./pins.tsx";
@@ -26,11 +27,13 @@ interface Props {
 }
 
 export function Chat({ row }: { row: proto.Conversation }) {
+  const { keys } = useAccount();
   const chat = useChatState(row);
   const { body, dropHandlers } = useChatBody(chat, row);
   return (
     <section class="pane chat" aria-labelledby="chat-title" {...dropHandlers}>
       <Header chat={chat} row={row} />
+      {keys.isEncrypted(row.conversation) && <EncryptionBar row={row} />}
       <PinBar chat={chat} row={row} />
       {body}
     </section>
@@ -114,6 +117,11 @@ function Header({ chat, row }: Props) {
         </h1>
         {status && <p class={typing ? "truncate activity" : "truncate muted"}>{status}</p>}
       </div>
+      {account.keys.isEncrypted(row.conversation) && (
+        <span class="encrypted" role="img" aria-label={t().encrypted} title={t().encrypted}>
+          <Lock size={16} />
+        </span>
+      )}
       <CallButtons row={row} />
       <IconButton
         icon={ArrowUpToLine}

@@ -4,7 +4,7 @@ import { useComputed } from "@preact/signals";
 import { Check, CheckCheck, CircleAlert, Clock, Ellipsis, Megaphone, type LucideIcon } from "lucide-preact";
 import type { TargetedMouseEvent } from "preact";
 import { useEffect, useRef } from "preact/hooks";
-import { callStatusOf, isMessage, type PendingMessage, type proto, type StreamState } from "skein-client";
+import { callStatusOf, isMessage, unreadableOf, type PendingMessage, type proto, type StreamState } from "skein-client";
 import { type Delivery } from "skein-client/view";
 import { formatDay, formatTime, isSameDay } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -14,6 +14,7 @@ import { pickHue, UserAvatar } from "../avatar.tsx";
 import { CallMessage } from "../call/chat.tsx";
 import { useAccount } from "../context.ts";
 import { describeSender, listNames, summarize } from "../describe.ts";
+import { ProvenanceMark } from "../encryption/chat.tsx";
 import { BotTag } from "../person.tsx";
 import { useStream } from "../use-stream.ts";
 import { openMessageMenu } from "./actions.tsx";
@@ -139,14 +140,15 @@ function Message({ chat, record, first }: { chat: ChatState; record: proto.Recor
             <BotTag user={message.sender} />
           </span>
         )}
-        {message.removed ? (
-          <p class="text muted">{t().recalledMessage}</p>
+        {message.removed || unreadableOf(message) ? (
+          <p class="text muted">{summarize(account, message)}</p>
         ) : isCall ? (
           <CallMessage message={message} />
         ) : (
           <MessageContent chat={chat} message={message} sender={message.sender} origin={message} />
         )}
         <span class="meta">
+          {account.keys.isEncrypted(message.conversation) && !isCall && <ProvenanceMark message={message} />}
           {edited && <span>{t().edited}</span>}
           <StreamMark state={state} />
           <time>{formatTime(Number(message.sentAtMs))}</time>

@@ -13,6 +13,7 @@ import { RichText } from "../../ui/text.tsx";
 import { reportFailure } from "../../ui/toast.tsx";
 import { ConversationAvatar } from "../avatar.tsx";
 import { useAccount } from "../context.ts";
+import { EncryptionSettings } from "../encryption/details.tsx";
 import { listContactActions, UserIdentity } from "../person.tsx";
 import { makeGroupReport } from "../report.tsx";
 import { UnsentMessages } from "../unsent.tsx";
@@ -44,6 +45,7 @@ function PeerDetails({ row }: Props) {
     <>
       <UserIdentity user={row.peer} />
       <ConversationSwitches row={row} />
+      <EncryptionSettings row={row} />
       {row.peer !== account.me && (
         <Section>
           {listContactActions(account, row.peer).map(({ run, ...action }, index) => (
@@ -77,8 +79,9 @@ function GroupDetails({ row }: Props) {
       )}
       {canManage(group) && <JoinRequests row={row} users={group?.requests ?? []} />}
       {canManage(group) && <GroupEditing row={row} />}
-      {canManage(group) && <WatchingSettings row={row} />}
+      {canManage(group) && !account.keys.isEncrypted(row.conversation) && <WatchingSettings row={row} />}
       <ConversationSwitches row={row} />
+      <EncryptionSettings row={row} />
       {row.active && <Members row={row} />}
       {row.active && <GroupExits row={row} />}
       <Section>

@@ -1,6 +1,6 @@
 // The user's profile, this browser's preferences, and signing out.
 
-import { Bell, Camera, KeyRound, LogOut, MonitorSmartphone, Pencil } from "lucide-preact";
+import { Bell, Camera, KeyRound, Lock, LogOut, MonitorSmartphone, Pencil } from "lucide-preact";
 import { t } from "../../i18n/index.ts";
 import { canNotify, enableNotifications, notificationsOn } from "../../model/permission.ts";
 import { notifications, theme } from "../../preferences.ts";
@@ -10,6 +10,7 @@ import { chooseFiles, Field, Segments } from "../../ui/form.tsx";
 import { Section } from "../../ui/layout.tsx";
 import { reportFailure, showToast } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
+import { checkRecoveryKey, openEncryptionSettings } from "../encryption/account.tsx";
 import { LanguageChoice } from "../language.tsx";
 import { UserIdentity } from "../person.tsx";
 import { UnsentMessages } from "../unsent.tsx";
@@ -40,6 +41,7 @@ export function Settings() {
         </Section>
         <Section title={t().account}>
           <RowButton icon={MonitorSmartphone} label={t().devices} onClick={() => openDialog(<DevicesDialog />)} />
+          <RowButton icon={Lock} label={t().encryption} onClick={openEncryptionSettings} />
           <RowButton icon={KeyRound} label={t().changePassword} onClick={() => openDialog(<PasswordDialog />)} />
           <RowButton icon={LogOut} label={t().signOut} danger onClick={signOut} />
         </Section>
@@ -57,7 +59,7 @@ function NotificationSwitch() {
 }
 
 function SignOutDialog() {
-  const { session, pending } = useAccount();
+  const { session, pending, keys } = useAccount();
   const unsent = pending.value;
   return (
     <FormDialog
@@ -67,6 +69,14 @@ function SignOutDialog() {
       onSubmit={() => session.signOut()}
     >
       <p>{t().signOutQuestion}</p>
+      {keys.isEnrolled && (
+        <p>
+          {t().signOutNeedsKey}{" "}
+          <button type="button" class="link" onClick={checkRecoveryKey}>
+            {t().checkRecoveryKey}
+          </button>
+        </p>
+      )}
       {unsent.length > 0 && <UnsentMessages heading={t().unsentAreDeleted(unsent.length)} messages={unsent} />}
     </FormDialog>
   );

@@ -27,6 +27,12 @@ impl Client {
         self.shared.edit(&self.connection()?, message, (request, content, extras), false).await
     }
 
+    /// Like [`Client::edit`], but an empty `extra` removes the message's.
+    pub async fn edit_replacing_extra(&self, message: (ConversationId, SeqId), content: Bytes, extras: Extras) -> Result<SeqId, StoreError> {
+        let request = self.shared.with_store(Store::clock).await?.id();
+        self.shared.edit(&self.connection()?, message, (request, content, extras), true).await
+    }
+
     /// Like [`Connection::report_message`]. For an encrypted message, it shows the moderators the plaintext and the sender's
     /// signature. Needs a connection.
     pub async fn report_message(

@@ -24,6 +24,9 @@ fun SkeinClient.eventFlow(): Flow<ClientEvent> = observe(::events) { next() }
  */
 fun SkeinClient.callEventFlow(): Flow<ChatCallEvent> = observe(::callEvents) { next() }
 
+/** The device's status for encryption and the notices for the user, now and when they change. */
+fun SkeinClient.encryptionFlow(): Flow<EncryptionState> = observe(::observeEncryption) { next() }
+
 /** The user's friends, friend requests and blocked users, now and when they change. */
 fun SkeinClient.contactsFlow(): Flow<List<ContactEntry>> = observe(::observeContacts) { next() }
 

@@ -64,7 +64,10 @@ impl Client {
 impl Keys {
     /// Returns the stored state. [`Update::KeysChanged`] says when it changes.
     pub async fn state(&self) -> Result<State, StoreError> {
-        Ok(self.keyring().await?.state().await?)
+        match self.keyring().await {
+            Err(StoreError::Offline) => Ok(State::default()),
+            keyring => Ok(keyring?.state().await?),
+        }
     }
 
     /// Asks the server whether the account has an identity and this device, and returns the new state.

@@ -1,0 +1,169 @@
+//! A client notices a server that tampers with an encrypted conversation. A proxy in front of a real node plays that server.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use parking_lot::Mutex;
+use prost::Message;
+use skein_client::Unreadable;
+use skein_client::store::{NoticeKind, RecoveryKey};
+use skein_protocol::frame::{self, Frame};
+use skein_protocol::operation::Operation;
+use skein_protocol::proto;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+
+use crate::encryption::{encrypted_chat, enrolled, unreadable};
+use crate::harness::{Server, new_id};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_that_is_altered_misattributed_replayed_or_plaintext_is_not_shown() {
+    let server = Server::start().await;
+    let ((mut alice, _), (bob, _), chat) = encrypted_chat(&server).await;
+    let bobs_id = bob.user().0;
+    bob.stop().await;
+    let first = alice.say(chat, "true").await.0;
+    for text in ["altered", "misattributed", "replayed", "plaintext", "last"] {
+        alice.say(chat, text).await;
+    }
+    let original = Mutex::new(proto::Record::default());
+    let forge = move |record: &mut proto::Record| match record.seq_id.wrapping_sub(first) {
+        0 => *original.lock() = record.clone(),
+        1 => record.content = [&record.content[..30], &[!record.content[30]], &record.content[31..]].concat().into(),
+        2 => record.sender = bobs_id,
+        3 => *record = proto::Record { seq_id: record.seq_id, ordinal: record.ordinal, ..original.lock().clone() },
+        4 => (record.kind, record.content) = (1, "forged".into()),
+        _ => {}
+    };
+    let liar = Liar::start(&server, move |frame| change_records(frame, &forge)).await;
+
+    let mut bob = server.start_device_through(&liar.address, "bob", "bob").await;
+    bob.wait_for_texts(chat, &["true", "last"]).await;
+    assert_eq!(unreadable(&bob.store, chat), [Unreadable::Rejected; 4]);
+    drop((alice, bob));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_device_that_the_server_puts_in_place_of_a_peers_is_reported_and_gets_no_key() {
+    let server = Server::start().await;
+    let ((alice, _), (bob, _), chat) = encrypted_chat(&server).await;
+    let (alices_id, genuine) = (alice.user(), alice.client.keys().devices().await.unwrap()[0].id);
+    bob.stop().await;
+    let package = RecoveryKey::generate().enroll(alices_id, 1).unwrap().package().unwrap();
+    let swap = move |list: &mut proto::KeysList| {
+        let found = list.devices.iter_mut().filter(|device| skein_client::store::DeviceId::of(&device.credential) == genuine);
+        found.for_each(|device| device.key_package = package.clone().into());
+    };
+    let liar = Liar::start(&server, move |frame| change(frame, Operation::GetKeys, &swap)).await;
+
+    let mut bob = server.start_device_through(&liar.address, "bob", "bob").await;
+    bob.say(chat, "anchovy").await;
+    assert_eq!(bob.notices().await, [(NoticeKind::InvalidDevice, alices_id)]);
+    bob.stop().await;
+
+    // Alice's real device was left out, and gets the key once Bob has an honest server.
+    let (mut alice, bob) = (alice, server.start_device("bob").await);
+    alice.wait_for_texts(chat, &["anchovy"]).await;
+    drop((alice, bob));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_whom_the_server_adds_in_secret_is_reported() {
+    let server = Server::start().await;
+    let (alice, carol) = (enrolled(&server, "alice").await.0, enrolled(&server, "carol").await.0.user());
+    alice.stop().await;
+    let hide = |record: &mut proto::Record| record.membership.iter_mut().for_each(|change| change.joined.truncate(usize::from(record.seq_id == 1)));
+    let liar = Liar::start(&server, move |frame| change_records(frame, &hide)).await;
+    let (mut alice, owner) = (server.start_device_through(&liar.address, "alice", "alice").await, server.connect("alice").await);
+    let group = owner.create_group("notes", &[], new_id()).await.unwrap().conversation;
+    alice.client.keys().encrypt(group).await.unwrap();
+    alice.say(group, "alone").await;
+
+    owner.add_members(group, &[carol], new_id()).await.unwrap();
+    alice.say(group, "overheard").await;
+    assert_eq!(alice.notices().await, [(NoticeKind::UnannouncedReader, carol)]);
+    alice.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_says_that_encryption_is_off_gets_no_plaintext() {
+    let server = Server::start().await;
+    let ((mut alice, _), (bob, _), chat) = encrypted_chat(&server).await;
+    bob.stop().await;
+    alice.say(chat, "first").await;
+    let deny = |frame: &mut Frame| {
+        let turn_off = |rows: &mut Vec<proto::Conversation>| rows.iter_mut().for_each(|row| row.encrypted_from = 0);
+        change(frame, Operation::Attached, &|push: &mut proto::Attached| turn_off(&mut push.conversations));
+        change(frame, Operation::ListConversations, &|page: &mut proto::ConversationList| turn_off(&mut page.conversations));
+        change(frame, Operation::GetRoster, &|roster: &mut proto::Roster| roster.encrypted_from = 0);
+    };
+    let liar = Liar::start(&server, deny).await;
+
+    let mut bob = server.start_device_through(&liar.address, "bob", "bob").await;
+    bob.say(chat, "anchovy").await;
+    assert!(bob.client.connection().unwrap().set_draft(chat, "anchovy").await.is_err());
+    alice.wait_for_texts(chat, &["first", "anchovy"]).await;
+    let heard = String::from_utf8_lossy(&liar.heard.lock()).into_owned();
+    assert!(heard.contains("test") && !heard.contains("anchovy"), "it hears the device's name, and no text");
+    drop((alice, bob));
+    server.stop().await;
+}
+
+struct Liar {
+    address: String,
+    /// The bodies of all requests.
+    heard: Arc<Mutex<Vec<u8>>>,
+    _tasks: JoinSet<()>,
+}
+
+impl Liar {
+    /// `lie` changes each frame that the node sends.
+    async fn start(server: &Server, lie: impl Fn(&mut Frame) + Send + Sync + 'static) -> Liar {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (address, target) = (listener.local_addr().unwrap().to_string(), server.address.clone());
+        let (heard, lie) = (Arc::<Mutex<Vec<u8>>>::default(), Arc::new(lie));
+        let requests = heard.clone();
+        let mut tasks = JoinSet::new();
+        tasks.spawn(async move {
+            loop {
+                let (client, node) = (listener.accept().await.unwrap().0, TcpStream::connect(&target).await.unwrap());
+                [&client, &node].into_iter().for_each(|socket| socket.set_nodelay(true).unwrap());
+                let ((from_client, to_client), (from_node, to_node)) = (client.into_split(), node.into_split());
+                let (requests, lie) = (requests.clone(), lie.clone());
+                tokio::spawn(relay(from_client, to_node, move |frame| requests.lock().extend(&frame.body)));
+                tokio::spawn(relay(from_node, to_client, move |frame| lie(frame)));
+            }
+        });
+        Liar { address, heard, _tasks: tasks }
+    }
+}
+
+async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, pass: impl Fn(&mut Frame)) -> std::io::Result<()> {
+    let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
+    while from.read_buf(&mut input).await? > 0 {
+        while let Some(mut frame) = frame::decode(&mut input, frame::SERVER_FRAME_BYTES_MAX).unwrap() {
+            pass(&mut frame);
+            let frame::Header { flags, operation, request_id, .. } = frame.header;
+            frame::encode_with(&mut output, flags, operation, request_id, |out| out.extend_from_slice(&frame.body));
+        }
+        to.write_all_buf(&mut output).await?;
+    }
+    Ok(())
+}
+
+fn change<M: Message + Default>(frame: &mut Frame, operation: Operation, edit: &impl Fn(&mut M)) {
+    if frame.header.operation == operation.number() && frame.header.flags & frame::FLAG_ERROR == 0 {
+        let mut body = M::decode(frame.body.clone()).unwrap();
+        edit(&mut body);
+        frame.body = body.encode_to_vec().into();
+    }
+}
+
+fn change_records(frame: &mut Frame, edit: &impl Fn(&mut proto::Record)) {
+    change(frame, Operation::Deliver, &|push: &mut proto::Deliver| push.records.iter_mut().for_each(edit));
+    change(frame, Operation::History, &|page: &mut proto::HistoryReply| page.records.iter_mut().for_each(edit));
+}

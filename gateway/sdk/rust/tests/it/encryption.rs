@@ -1,0 +1,157 @@
+//! End-to-end encryption with an honest server.
+
+use skein_client::store::{KeysStatus, NewFile, NoticeKind, Page, Provenance, RecoveryKey, Store, StoreError, Update};
+use skein_client::{
+    Code, ConversationId, Extras, HistoryQuery, Record, RecordKind, ReportReason, SeqId, SignOut, Unreadable, UserId,
+};
+
+use crate::harness::{Device, Server, new_id, new_text, post, texts_of};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn edits_threads_files_search_recalls_and_reports_work_and_plaintext_is_refused() {
+    let server = Server::start().await;
+    let ((mut alice, _), (mut bob, _)) = (enrolled(&server, "alice").await, enrolled(&server, "bob").await);
+    let (unaware, chat) = server.open_chat().await;
+    let plain = post(&unaware, chat, &["plain"]).await;
+    alice.client.keys().encrypt(chat).await.unwrap();
+    let root = alice.say(chat, "anchovy").await;
+    alice.client.edit((chat, root), "sardine".into(), Extras::default()).await.unwrap();
+    bob.wait_for_texts(chat, &["plain", "sardine"]).await;
+    let file = NewFile::new(server.write_file("herring.txt", b"mackerel"), "text/plain");
+    let message = file.message(chat, "pilchard", bob.store.clock().unwrap());
+    bob.client.send_in_thread(message, root, vec![file]).await.unwrap();
+
+    alice.wait_until(|store| store.thread_summary(chat, root).unwrap().is_some()).await;
+    let reply = alice.store.thread(chat, root, Page::Newest, 1).unwrap().remove(0);
+    assert_eq!((reply.kind, &reply.content[..]), (RecordKind::FILE, &b"pilchard"[..]));
+    let (attachment, copy) = (alice.client.attachments(&reply).await.unwrap().remove(0), server.write_file("copy", b""));
+    alice.client.download(attachment.media, Some(chat), &copy, |_| {}).await.unwrap();
+    assert_eq!((attachment.about.name.as_str(), &std::fs::read(&copy).unwrap()[..]), ("herring.txt", &b"mackerel"[..]));
+    assert_eq!(bob.search("sardine"), ["sardine"]);
+
+    let query = HistoryQuery { conversation: chat, from: root, to: root, limit: 1, newest_first: false };
+    let stored = unaware.history(query).await.unwrap().records.remove(0);
+    assert!(stored.kind == RecordKind::ENCRYPTED && stored.content.len() <= "sardine".len() + 200);
+    let refusal = unaware.send(1, &[new_text(chat, "leak")]).await.unwrap().remove(0).unwrap_err();
+    assert_eq!(refusal.code(), Some(Code::NotAllowed));
+    assert_eq!(code_of(alice.client.edit((chat, plain), "late".into(), Extras::default()).await), Code::NotAllowed);
+    assert_eq!(unaware.set_draft(chat, "leak").await.unwrap_err().code(), Some(Code::NotAllowed));
+
+    bob.client.report_message((chat, root), ReportReason::Spam, "").await.unwrap();
+    let copy = server.connect_as_admin().await.report_details(1).await.unwrap().reported.pop().unwrap();
+    assert_eq!((copy.message.unwrap().content, copy.decrypted.unwrap().verified), ("sardine".into(), true));
+    unaware.recall(chat, root, new_id()).await.unwrap();
+    bob.wait_for_texts(chat, &["plain"]).await;
+    drop((alice, bob));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_device_reads_what_its_user_could_with_nobody_else_online() {
+    let server = Server::start().await;
+    let ((mut alice, _), (bob, key)) = (enrolled(&server, "alice").await, enrolled(&server, "bob").await);
+    let (owner, bobs_id) = (server.connect("alice").await, bob.user());
+    let group = owner.create_group("team", &[bobs_id], new_id()).await.unwrap().conversation;
+    alice.client.keys().encrypt(group).await.unwrap();
+    alice.say(group, "first").await;
+    bob.stop().await;
+    server.connect("bob").await.sign_out(SignOut::All).await.unwrap();
+    alice.say(group, "without a device").await;
+    owner.remove_members(group, &[bobs_id], new_id()).await.unwrap();
+    alice.say(group, "behind his back").await;
+    assert_eq!(alice.client.keys().readers(group).await.unwrap(), [alice.user()]);
+    owner.add_members(group, &[bobs_id], new_id()).await.unwrap();
+    alice.say(group, "last").await;
+    assert_eq!(alice.client.keys().state().await.unwrap().notices, []);
+    alice.stop().await;
+
+    let mut tablet = server.start_device_through(&server.address, "bob", "tablet").await;
+    tablet.client.load_older(group, 100).await.unwrap();
+    assert_eq!(unreadable(&tablet.store, group), [Unreadable::Waiting; 3]);
+    let keys = tablet.client.keys();
+    assert_eq!(keys.refresh().await.unwrap().status, KeysStatus::NeedsRecoveryKey);
+    assert_eq!(code_of(keys.enroll(&RecoveryKey::generate()).await), Code::BadCredentials);
+    keys.enroll(&key).await.unwrap();
+    tablet.wait_for_texts(group, &["first", "without a device", "last"]).await;
+    tablet.say(group, "hello again").await;
+    tablet.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_sent_to_the_new_identity_of_a_verified_peer_until_the_user_accepts_it() {
+    let server = Server::start().await;
+    let ((mut alice, _), (mut bob, _), chat) = encrypted_chat(&server).await;
+    let (keys, seq) = (alice.client.keys(), bob.say(chat, "old").await);
+    let digits = bob.client.keys().safety_number(alice.user()).await.unwrap().digits;
+    keys.set_verified(bob.user(), &digits, true).await.unwrap();
+    alice.wait_for_texts(chat, &["old"]).await;
+    assert_eq!(keys.provenance(chat, seq).await.unwrap(), Provenance::Verified);
+
+    let mut phone = server.start_device_through(&server.address, "bob", "phone").await;
+    assert_eq!(code_of(phone.client.keys().replace_identity(&RecoveryKey::generate(), "").await), Code::BadCredentials);
+    phone.client.keys().replace_identity(&RecoveryKey::generate(), "bob-demo").await.unwrap();
+    let id = alice.client.send_text(chat, "new").await.unwrap();
+    alice.wait_for_update(|update| matches!(update, Update::Settled { outcome: Err(_), .. })).await;
+    assert_eq!(alice.notices().await, [(NoticeKind::NeedsConsent, bob.user())]);
+    let number = keys.safety_number(bob.user()).await.unwrap();
+    assert!(number.digits != digits && !number.is_verified);
+    keys.set_verified(bob.user(), &number.digits, false).await.unwrap();
+    alice.client.retry(id).await.unwrap();
+
+    phone.wait_for_texts(chat, &["new"]).await;
+    phone.wait_until(|store| unreadable(store, chat) == [Unreadable::EarlierIdentity]).await;
+    assert_eq!(keys.provenance(chat, seq).await.unwrap(), Provenance::OtherIdentity);
+    assert_eq!(bob.client.keys().refresh().await.unwrap().status, KeysStatus::NeedsRecoveryKey);
+    drop((alice, bob, phone));
+    server.stop().await;
+}
+
+pub async fn enrolled(server: &Server, name: &str) -> (Device, RecoveryKey) {
+    let (device, key) = (server.start_device(name).await, RecoveryKey::generate());
+    device.client.keys().enroll(&key).await.unwrap();
+    (device, key)
+}
+
+/// Alice and Bob, each with their key, and their conversation.
+pub async fn encrypted_chat(server: &Server) -> ((Device, RecoveryKey), (Device, RecoveryKey), ConversationId) {
+    let (alice, mut bob) = (enrolled(server, "alice").await, enrolled(server, "bob").await);
+    let chat = alice.0.client.open_direct("bob").await.unwrap().conversation;
+    alice.0.client.keys().encrypt(chat).await.unwrap();
+    bob.0.wait_until(|store| store.encrypted_from(chat).unwrap().is_some()).await;
+    (alice, bob, chat)
+}
+
+pub fn unreadable(store: &Store, conversation: ConversationId) -> Vec<Unreadable> {
+    store.messages(conversation, Page::Newest, 100).unwrap().iter().filter_map(Record::unreadable).collect()
+}
+
+fn code_of<T: std::fmt::Debug>(result: Result<T, StoreError>) -> Code {
+    let Err(StoreError::Client(error)) = &result else { panic!("{result:?} is no refusal") };
+    error.code().unwrap()
+}
+
+impl Device {
+    pub fn user(&self) -> UserId {
+        self.store.user().unwrap().unwrap().id
+    }
+
+    /// Sends a text, and waits until it is in the history.
+    pub async fn say(&mut self, conversation: ConversationId, text: &str) -> SeqId {
+        let find = |store: &Store| {
+            assert!(store.queued(None).unwrap().iter().all(|one| one.refusal.is_none()), "{:?}", store.queued(None));
+            store.messages(conversation, Page::Newest, 100).unwrap().into_iter().find(|one| one.text() == Some(text))
+        };
+        self.client.send_text(conversation, text).await.unwrap();
+        self.wait_until(|store| find(store).is_some()).await;
+        find(&self.store).unwrap().seq_id
+    }
+
+    pub async fn wait_for_texts(&mut self, conversation: ConversationId, texts: &[&str]) {
+        self.wait_until(|store| texts_of(store.messages(conversation, Page::Newest, 100).unwrap()) == texts).await;
+    }
+
+    pub async fn notices(&self) -> Vec<(NoticeKind, UserId)> {
+        self.client.keys().state().await.unwrap().notices.iter().map(|notice| (notice.kind, notice.user)).collect()
+    }
+}

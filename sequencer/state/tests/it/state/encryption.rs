@@ -1,0 +1,63 @@
+//! Encrypted conversations in the state machine. `gateway/tests/it/encryption.rs` tests the rules that span shards.
+
+use logstore::id::{ConversationId, HistoryId, TimeMs, UserId};
+use skein_key_formats::Header;
+use skein_state::state::Encryption;
+use skein_state::{ChangeKeys, Command, GroupEdited, GroupSet, ItemData, KeysChange, Level, Outcome, Refusal};
+
+use super::log::{Log, START_MS, change, edit, id_at, refused};
+
+#[test]
+fn only_an_admin_of_a_small_and_closed_group_can_encrypt_it() {
+    let mut log = Log::new();
+    log.upgrade(Level::ELEVENTH);
+    let large = log.group(1, &Vec::from_iter(2..=251));
+    assert_eq!(change_keys(&mut log, large, 1, KeysChange::Encrypt), refused(Refusal::LimitReached));
+    let settings = [
+        (GroupEdited::Set(Box::default()), 2, Refusal::NotAllowed),
+        (GroupEdited::Set(Box::new(GroupSet { admins_post: Some(true), ..GroupSet::default() })), 2, Refusal::AdminsPost),
+        (GroupEdited::Muted { user: UserId(2), until: TimeMs(1 << 50) }, 2, Refusal::Muted),
+        (GroupEdited::Set(Box::new(GroupSet { shows_history: Some(true), ..GroupSet::default() })), 1, Refusal::CannotEncrypt),
+    ];
+    for (number, (setting, author, refusal)) in (2..).zip(settings) {
+        let group = log.group(number, &[2]);
+        log.one(edit(group, 1, setting, id_at(START_MS, 100 + number)));
+        assert_eq!(change_keys(&mut log, group, author, KeysChange::Encrypt), refused(refusal));
+    }
+}
+
+#[test]
+fn a_commit_follows_only_a_change_and_neither_a_restore_nor_the_departure_of_an_author() {
+    let mut log = Log::new();
+    log.upgrade(Level::ELEVENTH);
+    let group = log.group(1, &[2, 3, 4]);
+    change_keys(&mut log, group, 1, KeysChange::Encrypt);
+    let kick = |log: &mut Log, user| log.stored(change(group, 1, &[], &[user], id_at(START_MS, 100 + user)));
+    let (stale, commit, restart) = (refused(Refusal::StaleKey), false, true);
+    assert_eq!([commit, restart, commit].map(|kind| add_entry(&mut log, group, 1, kind)), [stale.clone(), Outcome::Done, stale.clone()]);
+    kick(&mut log, 4);
+    assert_eq!(add_entry(&mut log, group, 3, commit), Outcome::Done);
+    kick(&mut log, 3);
+    assert_eq!([commit, restart].map(|kind| add_entry(&mut log, group, 1, kind)), [stale.clone(), Outcome::Done]);
+
+    log.one(Command::BeginHistory { history: HistoryId(99), incarnation: 2 });
+    assert_eq!(keys_of(&log, group).valid_keys(HistoryId(99)).count(), 0);
+    assert_eq!([commit, restart].map(|kind| add_entry(&mut log, group, 1, kind)), [stale, Outcome::Done]);
+    assert_eq!(log.replayed().digest(), log.state.digest());
+}
+
+fn keys_of(log: &Log, group: ConversationId) -> Encryption {
+    log.state.conversation(group).unwrap().encryption().unwrap().clone()
+}
+
+fn add_entry(log: &mut Log, group: ConversationId, author: u64, is_restart: bool) -> Outcome {
+    let keys = keys_of(log, group);
+    let mut header = Header::new(group, keys.newest, [0; 32]);
+    header.is_restart = is_restart;
+    change_keys(log, group, author, KeysChange::Commit { header, changes: keys.changes, commit_bytes: 0, data: ItemData::default() })
+}
+
+fn change_keys(log: &mut Log, conversation: ConversationId, author: u64, change: KeysChange) -> Outcome {
+    let request = id_at(START_MS, 1000 + log.state.applied().0);
+    log.one(Command::ChangeKeys(Box::new(ChangeKeys { conversation, author: UserId(author), request, change })))
+}

@@ -1,0 +1,3 @@
+// The JavaScript that the WebAssembly module of end-to-end encryption needs.
+
+export { loadKeys } from "skein-client/encryption";

@@ -1,0 +1,85 @@
+import axe from "axe-core";
+import { readFile } from "node:fs/promises";
+import { expect, PHONE, test } from "./support/fixtures.ts";
+import { checkScreen } from "./support/screen.ts";
+import type { User } from "./support/user.ts";
+
+const FILE = { name: "route.txt", mimeType: "text/plain", buffer: Buffer.from("north") };
+
+test("two users encrypt their chat, and a new device reads it with the recovery key", async ({ signIn }) => {
+  const [alice, bob] = [await signIn("alice"), await signIn("bob")];
+  await alice.page.evaluate(axe.source);
+  await alice.startChat("bob");
+  await alice.send("in the clear");
+  const loaded = () => performance.getEntriesByType("resource").filter(({ name }) => name.includes("/keys.")).length;
+  expect(await alice.page.evaluate(loaded)).toBe(0);
+
+  await alice.button("Details").click();
+  await alice.button("Turn on encryption").click();
+  await expect(alice.dialog.getByRole("status", { name: "Recovery key" })).toBeVisible();
+  await checkScreen(alice.page, "desktop-recovery-key");
+  await saveNewKey(alice);
+  await alice.button("Turn on").click();
+  await expect(alice.dialog.getByRole("alert")).toContainText("has to set up encryption first");
+  await bob.openTab("Settings");
+  await bob.button("Encryption").click();
+  const key = await saveNewKey(bob);
+  await expect(bob.list("Devices")).toHaveText([/This device/]);
+  await bob.page.keyboard.press("Escape");
+  await alice.submitDialog("Turn on");
+  await alice.send("only for us");
+  await alice.sendFile(FILE, "the way");
+
+  await bob.openTab("Chats");
+  await bob.openChat("alice");
+  await expect(bob.texts.last()).toHaveText("the way");
+  await expect(bob.message("in the clear").getByRole("img", { name: "Not encrypted" })).toBeVisible();
+  await expect(bob.header.getByRole("img", { name: "End-to-end encrypted" })).toBeVisible();
+  await bob.button("Search in this chat").click();
+  await bob.page.getByRole("searchbox", { name: "Search in this chat" }).fill("only");
+  await expect(bob.list("Messages")).toHaveText([/only for us/]);
+
+  const phone = await signIn("bob", PHONE);
+  await phone.page.evaluate(axe.source);
+  await phone.openChat("alice");
+  await expect(phone.texts.last()).toHaveText("Encrypted message, waiting for its key");
+  await checkScreen(phone.page, "phone-encrypted-locked");
+  await phone.button("Enter recovery key").click();
+  await phone.dialog.getByLabel("Recovery key").fill(key.slice(1));
+  await phone.button("Confirm").click();
+  await expect(phone.dialog.getByRole("alert")).toContainText("mistyped");
+  await phone.dialog.getByLabel("Recovery key").fill(key.toLowerCase());
+  await phone.button("Confirm").click();
+  await expect(phone.list("Devices")).toHaveCount(2);
+  await phone.page.keyboard.press("Escape");
+  await expect(phone.message("only for us")).toBeVisible();
+  const [download] = await Promise.all([phone.page.waitForEvent("download"), phone.button(/route\.txt/).click()]);
+  expect(await readFile(await download.path())).toEqual(FILE.buffer);
+
+  await bob.openTab("Settings");
+  await bob.button("Encryption").click();
+  await bob.button("Replace recovery key").click();
+  await bob.button("Replace recovery key").click();
+  await saveNewKey(bob, "bob-demo");
+  await expect(bob.dialog).toBeHidden();
+  await bob.send("with a new key");
+  await expect(alice.page.getByRole("alert")).toContainText("has changed");
+  await checkScreen(alice.page, "desktop-encrypted");
+  await alice.page.getByRole("alert").getByRole("button", { name: "Safety number" }).click();
+  await expect(alice.dialog.getByRole("status")).toHaveText(/^(\d{5} ?){12}$/);
+  await checkScreen(alice.page, "desktop-safety-number");
+  await alice.submitDialog("They match");
+  await expect(alice.page.getByRole("alert")).toBeHidden();
+});
+
+async function saveNewKey(user: User, password?: string): Promise<string> {
+  const key = await user.dialog.getByRole("status", { name: "Recovery key" }).innerText();
+  await user.button("Next").click();
+  if (password) await user.dialog.getByLabel("Current password").fill(password);
+  await user.dialog.getByLabel("Recovery key", { exact: true }).fill("I will save it later");
+  await user.button("Confirm").click();
+  await expect(user.dialog.getByRole("alert")).toHaveText("This is not the key that was shown.");
+  await user.dialog.getByLabel("Recovery key", { exact: true }).fill(key);
+  await user.button("Confirm").click();
+  return key;
+}
