@@ -109,7 +109,7 @@ pub use command::{
 #[doc(hidden)]
 pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, RoomEdit, SplitStep};
 #[doc(hidden)]
-pub use command::{CallChange, ChangeKeys, DeviceStep, ItemData, KeysChange, ChangeCall, StartCall};
+pub use command::{CallChange, ChangeCall, ChangeKeys, DeviceStep, ItemData, KeysChange, StartCall};
 #[doc(hidden)]
 pub use compat::*;
 pub use health::NodeHealth;

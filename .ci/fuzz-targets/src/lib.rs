@@ -7,6 +7,8 @@ pub mod client_frames;
 pub mod import_lines;
 pub mod journal_block;
 pub mod json_mapping;
+#[cfg(feature = "keys")]
+pub mod member_input;
 pub mod peer_frames;
 pub mod segment;
 

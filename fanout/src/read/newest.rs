@@ -111,7 +111,8 @@ async fn find_newest_non_change_record(
     id: ConversationId,
     visible: &VisibleRecords,
 ) -> Result<Option<Record>> {
-    let is_change = |kind| matches!(kind, RecordKind::EDIT | RecordKind::REACTED | RecordKind::RECALL | RecordKind::KEYS);
+    let is_change =
+        |kind| matches!(kind, RecordKind::EDIT | RecordKind::REACTED | RecordKind::RECALL | RecordKind::KEYS);
     for records in [1, PREVIEW_SKIPPED_RECORDS_MAX] {
         let newest =
             read_newest_records(source, id, visible, &mut ReadBudget { records, bytes: SKIPPED_BYTES_MAX }).await?;

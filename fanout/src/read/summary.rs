@@ -127,7 +127,11 @@ pub(crate) fn build_summary(
         hidden: hidden.listed,
         lifetime_ms: visible_lifetime_ms(conversation, member, head.seq),
         draft: conversation.draft(user, member).cloned(),
-        encrypted_from: conversation.encryption().map(|keys| keys.from).filter(|from| *from <= head.seq).unwrap_or_default(),
+        encrypted_from: conversation
+            .encryption()
+            .map(|keys| keys.from)
+            .filter(|from| *from <= head.seq)
+            .unwrap_or_default(),
     };
     let lifetimes = conversation.lifetimes().to_vec();
     Some(SummaryWithoutUnreadCounts { summary, visible, unread, lifetimes })

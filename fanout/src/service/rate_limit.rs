@@ -118,7 +118,10 @@ impl RateLimiter {
     pub async fn check_member(&self, id: ConversationId, user: UserId, too_many: &str) -> Result<(), RequestError> {
         let hash = blake3::hash(&[&id.to_bytes()[..], &user.0.to_be_bytes()].concat());
         let key = ConversationId::from_bytes(*hash.as_bytes().first_chunk().expect("a hash has 32 bytes"));
-        self.allows(key).await.then_some(()).ok_or_else(|| RequestError::later(Code::RateLimited, too_many, self.retry_after()))
+        self.allows(key)
+            .await
+            .then_some(())
+            .ok_or_else(|| RequestError::later(Code::RateLimited, too_many, self.retry_after()))
     }
 
     /// Counts one event on this node for each of `keys`. The caller must reject the events of the keys that are over the

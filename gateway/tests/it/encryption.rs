@@ -27,7 +27,13 @@ async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the
     ada.change(Operation::AddMembers, &group, cam.user).await.unwrap();
     assert_eq!(ada.send(ada.seal(&group, first)).await, Err(Code::StaleKey));
     assert_eq!(ada.send(stored.clone()).await, Ok(()), "a retry needs no valid key");
-    let edit = proto::EditMessage { conversation: group.clone(), seq_id: 3, request_id: new_id(), content: stored.content, ..Default::default() };
+    let edit = proto::EditMessage {
+        conversation: group.clone(),
+        seq_id: 3,
+        request_id: new_id(),
+        content: stored.content,
+        ..Default::default()
+    };
     assert_eq!(ada.ask(Operation::EditMessage, &edit).await, Err(Code::StaleKey));
 
     let second = ada.restart(&group).await.unwrap();
@@ -74,7 +80,9 @@ async fn an_entry_needs_the_present_roster_and_parent_and_leaves_other_keys_vali
     assert_eq!(ben.restart(&group).await, Err(Code::AdminsPost));
     ada.ask(Operation::SetGroup, &set(false)).await.unwrap();
     let muted = Some(proto::GroupMuted { user: ben.user, until_ms: 1 << 50 });
-    ada.ask(Operation::MuteMembers, &proto::MuteMembers { conversation: group.clone(), muted, request_id: new_id() }).await.unwrap();
+    ada.ask(Operation::MuteMembers, &proto::MuteMembers { conversation: group.clone(), muted, request_id: new_id() })
+        .await
+        .unwrap();
     assert_eq!(ben.restart(&group).await, Err(Code::Muted));
     node.drain().await;
 }
@@ -86,7 +94,9 @@ async fn a_share_of_several_pieces_reaches_only_the_user_who_asked() {
     let [mut ada, mut ben] = Member::enrolled(&node, ["ada", "ben"]).await;
     let group = ada.encrypted_group(&[ben.user]).await;
     let key = ada.restart(&group).await.unwrap().0.to_vec().into();
-    ben.ask(Operation::AskForKey, &proto::AskForKey { conversation: group.clone(), key, excluded: Vec::new() }).await.unwrap();
+    ben.ask(Operation::AskForKey, &proto::AskForKey { conversation: group.clone(), key, excluded: Vec::new() })
+        .await
+        .unwrap();
 
     let data = Some(proto::KeyData { upload: 9, pieces: 1, last: "end".into() });
     let share = |ask| proto::ShareKey { conversation: group.clone(), ask, data: data.clone() };
@@ -97,7 +107,10 @@ async fn a_share_of_several_pieces_reaches_only_the_user_who_asked() {
 
     let read = |piece| proto::ReadKeyPiece { conversation: group.clone(), number: 3, piece };
     for (number, expected) in [(1, &PIECE[..]), (2, b"end")] {
-        assert_eq!(ben.raw.call::<proto::KeyPiece>(Operation::ReadKeyPiece, &read(number)).await.unwrap().data, expected);
+        assert_eq!(
+            ben.raw.call::<proto::KeyPiece>(Operation::ReadKeyPiece, &read(number)).await.unwrap().data,
+            expected
+        );
     }
     assert_eq!(ada.ask(Operation::ReadKeyPiece, &read(1)).await, Err(Code::BadRange));
     node.drain().await;
@@ -121,7 +134,10 @@ async fn a_device_needs_the_identity_and_the_next_serial_and_a_session_its_signa
     let tokens: proto::Tokens = ada.raw.call(Operation::Login, &login).await.unwrap();
     ada.raw = Raw::signed_in(&node, &tokens.access_token).await;
     let (session, enrolled) = (ada.account().await.session, Bytes::from(ada.device.id().0.to_vec()));
-    let bind = |session| proto::BindDevice { enrolled: enrolled.clone(), signature: ada.device.sign_session(session).to_vec().into() };
+    let bind = |session| proto::BindDevice {
+        enrolled: enrolled.clone(),
+        signature: ada.device.sign_session(session).to_vec().into(),
+    };
     let (wrong, right) = (bind(session + 1), bind(session));
     assert_eq!(ada.ask(Operation::BindDevice, &wrong).await, Err(Code::NotAllowed));
     assert_eq!(ada.ask(Operation::BindDevice, &right).await, Ok(()));
@@ -188,7 +204,8 @@ impl Member {
     async fn enrolled<const N: usize>(node: &Node, names: [&str; N]) -> [Member; N] {
         let mut members = Vec::new();
         for name in names {
-            let (proto::Tokens { user, access_token: token, .. }, key) = (register(node, name).await, RecoveryKey::generate());
+            let (proto::Tokens { user, access_token: token, .. }, key) =
+                (register(node, name).await, RecoveryKey::generate());
             let ((device, request), raw) = (enrolment(&key, user, 1), Raw::signed_in(node, &token).await);
             let mut member = Member { raw, user, token, key, device };
             member.ask(Operation::EnrollDevice, &request).await.unwrap();
@@ -210,7 +227,8 @@ impl Member {
     }
 
     async fn encrypt(&mut self, conversation: &Bytes) -> Result<(), Code> {
-        self.ask(Operation::EncryptConversation, &proto::EncryptConversation { conversation: conversation.clone() }).await
+        self.ask(Operation::EncryptConversation, &proto::EncryptConversation { conversation: conversation.clone() })
+            .await
     }
 
     async fn encrypted_group(&mut self, members: &[u64]) -> Bytes {
@@ -220,17 +238,25 @@ impl Member {
     }
 
     async fn change(&mut self, operation: Operation, group: &Bytes, user: u64) -> Result<(), Code> {
-        self.ask(operation, &proto::ChangeMembers { conversation: group.clone(), users: vec![user], request_id: new_id() }).await
+        self.ask(
+            operation,
+            &proto::ChangeMembers { conversation: group.clone(), users: vec![user], request_id: new_id() },
+        )
+        .await
     }
 
     async fn roster(&mut self, conversation: &Bytes) -> Result<proto::Roster, Code> {
-        self.raw.call(Operation::GetRoster, &proto::GetRoster { conversation: conversation.clone() }).await.map_err(code_of)
+        self.raw
+            .call(Operation::GetRoster, &proto::GetRoster { conversation: conversation.clone() })
+            .await
+            .map_err(code_of)
     }
 
     /// The header of a restart for the present roster.
     async fn header(&mut self, conversation: &Bytes) -> Header {
         let roster = self.roster(conversation).await.unwrap_or_default();
-        let digest = DeviceId::digest(roster.devices.iter().map(|device| DeviceId(device.enrolled[..].try_into().unwrap())));
+        let digest =
+            DeviceId::digest(roster.devices.iter().map(|device| DeviceId(device.enrolled[..].try_into().unwrap())));
         let id = ConversationId::from_bytes(conversation[..].try_into().unwrap());
         let mut header = Header::new(id, roster.newest[..].try_into().ok().map(KeyId), digest);
         header.is_restart = true;
@@ -240,7 +266,8 @@ impl Member {
 
     async fn commit(&mut self, header: Header, data: proto::KeyData) -> Result<(), Code> {
         let (conversation, header) = (header.conversation.to_bytes().to_vec().into(), header.encode().into());
-        self.ask(Operation::CommitKey, &proto::CommitKey { conversation, header, commit_bytes: 0, data: Some(data) }).await
+        self.ask(Operation::CommitKey, &proto::CommitKey { conversation, header, commit_bytes: 0, data: Some(data) })
+            .await
     }
 
     async fn restart(&mut self, conversation: &Bytes) -> Result<KeyId, Code> {
@@ -263,7 +290,8 @@ impl Member {
             self.ask(Operation::ShareKey, &proto::ShareKey { conversation: id.clone(), ask: 1, data: None }).await,
             self.ask(Operation::AskForKey, &ask).await,
             self.ask(Operation::ReadKeyLog, &proto::ReadKeyLog { conversation: id.clone(), after: 0 }).await,
-            self.ask(Operation::ReadKeyPiece, &proto::ReadKeyPiece { conversation: id.clone(), number: 9, piece: 1 }).await,
+            self.ask(Operation::ReadKeyPiece, &proto::ReadKeyPiece { conversation: id.clone(), number: 9, piece: 1 })
+                .await,
         ]
     }
 
@@ -285,7 +313,9 @@ impl Member {
 
 fn enrolment(key: &RecoveryKey, user: u64, serial: u32) -> (Device, proto::EnrollDevice) {
     let (device, recovery) = (key.enroll(UserId(user), serial).unwrap(), key.recovery_device(UserId(user)));
-    let keys = |of: &Device| Some(proto::DeviceKeys { credential: of.credential().encode().into(), key_package: "package".into() });
+    let keys = |of: &Device| {
+        Some(proto::DeviceKeys { credential: of.credential().encode().into(), key_package: "package".into() })
+    };
     let request = proto::EnrollDevice { device: keys(&device), recovery: keys(&recovery), ..Default::default() };
     (device, request)
 }
@@ -296,7 +326,8 @@ fn piece(conversation: &Bytes) -> proto::UploadKeyPiece {
 
 /// Repeats a request until it is over its rate.
 async fn until_limited(mut request: impl AsyncFnMut() -> Result<(), Code>) {
-    skein_test_support::within_timeout("a rate limit", async { while request().await != Err(Code::RateLimited) {} }).await;
+    skein_test_support::within_timeout("a rate limit", async { while request().await != Err(Code::RateLimited) {} })
+        .await;
 }
 
 fn code_of(error: proto::Error) -> Code {

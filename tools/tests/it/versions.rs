@@ -29,7 +29,7 @@ fn packages_and_images_have_the_version() {
         versions.dedup();
         assert_eq!(versions, [VERSION], "after {prefix:?} in {file}");
     }
-    for name in ["skein-ids", "skein-model", "skein-protocol", "skein-client"] {
+    for name in ["skein-ids", "skein-model", "skein-protocol", "skein-key-formats", "skein-keys", "skein-client"] {
         assert_eq!(versions_after(&format!(r#"name = "{name}" version = ""#), "Cargo.lock"), [VERSION], "{name}");
     }
 }

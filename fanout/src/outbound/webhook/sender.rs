@@ -215,7 +215,8 @@ impl HookSender {
     /// Whether the webhook subscribes to this record. Records of a user's system log are never sent, because they are
     /// private to the user and this server.
     fn subscribes_to_record(&self, record: &Record) -> bool {
-        let is_of_group = matches!(record.head.kind, RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED | RecordKind::KEYS);
+        let is_of_group =
+            matches!(record.head.kind, RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED | RecordKind::KEYS);
         match record.head.conversation.name() {
             _ if record.head.kind == RecordKind::KEYS && record.body != sequencer::ChangeKeys::ENCRYPTED => false,
             Some(ConversationName::System(ReportLog::OWNER)) => self.wants_reports,

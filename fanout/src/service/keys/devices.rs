@@ -38,7 +38,8 @@ impl Keys {
     /// Returns the caller's identity and devices, and the one that is bound to their session.
     pub async fn account(&self, by: KeysCaller) -> Result<(IdentityRow, Option<DeviceId>), RequestError> {
         self.require_level()?;
-        let read = |state: &StateView<'_>| (state.identity(by.user).cloned().unwrap_or_default(), bound_device(state, by));
+        let read =
+            |state: &StateView<'_>| (state.identity(by.user).cloned().unwrap_or_default(), bound_device(state, by));
         Ok(self.core.home_shard_of(require_user(by)?).read_linearizable(read).await?)
     }
 
@@ -153,7 +154,9 @@ fn check_serials(device: &DeviceKeys, recovery: Option<&DeviceKeys>) -> Result<(
     let why = match recovery.map(|keys| keys.credential) {
         _ if device.credential.is_recovery() => "device: the serial must not be 0",
         Some(recovery) if !recovery.is_recovery() => "recovery: the serial must be 0",
-        Some(recovery) if recovery.identity != device.credential.identity => "recovery: must have the device's identity",
+        Some(recovery) if recovery.identity != device.credential.identity => {
+            "recovery: must have the device's identity"
+        }
         _ => return Ok(()),
     };
     Err(RequestError::new(Code::BadField, why))

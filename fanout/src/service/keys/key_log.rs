@@ -41,7 +41,12 @@ pub struct ListedKeyItem {
 
 impl Keys {
     /// Returns the caller's items among those that follow `after`.
-    pub async fn log(&self, by: KeysCaller, conversation: ConversationId, after: u64) -> Result<KeyLogPage, RequestError> {
+    pub async fn log(
+        &self,
+        by: KeysCaller,
+        conversation: ConversationId,
+        after: u64,
+    ) -> Result<KeyLogPage, RequestError> {
         let (shard, stored) = (self.core.shard_of(conversation), self.stored_items(by, conversation).await?);
         let first = after.saturating_add(1).max(*stored.start());
         let last = first.saturating_add(ITEMS_PER_READ as u64 - 1).min(*stored.end());
@@ -78,13 +83,15 @@ impl Keys {
             let piece = u8::try_from(piece).ok().filter(|piece| (1..=item.pieces()).contains(piece))?;
             piece_of(state, conversation, number, piece)
         };
-        let missing = || RequestError::new(Code::BadRange, format!("the key log has no piece {piece} of item {number}"));
+        let missing =
+            || RequestError::new(Code::BadRange, format!("the key log has no piece {piece} of item {number}"));
         self.core.shard_of(conversation).look(read).await?.ok_or_else(missing)
     }
 
     /// Removes the oldest items, if only trimmed messages needed them.
     pub(super) async fn trim(&self, conversation: ConversationId, author: UserId) -> Result<(), RequestError> {
-        let Some((after, pieces)) = self.core.shard_of(conversation).look(|state| unneeded(state, conversation)).await?
+        let Some((after, pieces)) =
+            self.core.shard_of(conversation).look(|state| unneeded(state, conversation)).await?
         else {
             return Ok(());
         };
@@ -92,7 +99,11 @@ impl Keys {
     }
 
     /// Returns the numbers of the log's items to a device of a present or former member.
-    async fn stored_items(&self, by: KeysCaller, conversation: ConversationId) -> Result<RangeInclusive<u64>, RequestError> {
+    async fn stored_items(
+        &self,
+        by: KeysCaller,
+        conversation: ConversationId,
+    ) -> Result<RangeInclusive<u64>, RequestError> {
         parse_conversation_id(conversation)?;
         self.require_device(by).await?;
         let read = |state: &StateView<'_>| {
@@ -138,12 +149,11 @@ fn unneeded(state: &StateView<'_>, conversation: ConversationId) -> Option<(u64,
     if first_kept <= SeqId(1) {
         return None;
     }
-    let rows = (keys.trimmed + 1..=keys.last_item).take(ITEMS_PER_READ).map(|at| state.key_log_row(conversation, at, 0));
+    let rows =
+        (keys.trimmed + 1..=keys.last_item).take(ITEMS_PER_READ).map(|at| state.key_log_row(conversation, at, 0));
     let items = Vec::from_iter(rows).into_iter().map_while(|row| row?.as_item().filter(|item| item.seq < first_kept));
     let items = Vec::from_iter(items);
-    let begins_afresh = |item: &&KeyLogItem| {
-        matches!(item.kind, KeyLogItemKind::Entry { header, follows_change: true, .. } if header.is_restart)
-    };
+    let begins_afresh = |item: &&KeyLogItem| matches!(item.kind, KeyLogItemKind::Entry { header, follows_change: true, .. } if header.is_restart);
     let count = items.iter().rposition(begins_afresh).filter(|count| *count > 0)?;
     Some((keys.trimmed, items[..count].iter().map(|item| item.pieces()).collect()))
 }

@@ -45,7 +45,8 @@ pub struct Keys {
 impl Keys {
     pub(super) fn new(core: Arc<ServiceContext>, opens: Arc<OpenDirectCache>) -> Keys {
         let limiter = |rate| RateLimiter::new(rate, &core.limits, &core.sequencer, &core.clock);
-        let [enrolments, items, pieces] = [Rate::UserEnrolments, Rate::MemberKeyItems, Rate::MemberKeyPieces].map(limiter);
+        let [enrolments, items, pieces] =
+            [Rate::UserEnrolments, Rate::MemberKeyItems, Rate::MemberKeyPieces].map(limiter);
         Keys { core, opens, enrolments, items, pieces }
     }
 
@@ -71,7 +72,12 @@ impl Keys {
         shard.look(began).await??.ok_or_else(|| Refusal::Retry.into())
     }
 
-    async fn change(&self, conversation: ConversationId, author: UserId, change: KeysChange) -> Result<(), RequestError> {
+    async fn change(
+        &self,
+        conversation: ConversationId,
+        author: UserId,
+        change: KeysChange,
+    ) -> Result<(), RequestError> {
         let command = ChangeKeys { conversation, author, request: self.core.new_request_id(), change };
         self.core.execute(self.core.shard_of(conversation), Command::ChangeKeys(Box::new(command))).await.map(drop)
     }
@@ -89,7 +95,11 @@ impl ServiceContext {
     }
 
     /// Checks that these users may join a group, if it is encrypted.
-    pub(super) async fn check_encrypted_joins(&self, group: ConversationId, users: &[UserId]) -> Result<(), RequestError> {
+    pub(super) async fn check_encrypted_joins(
+        &self,
+        group: ConversationId,
+        users: &[UserId],
+    ) -> Result<(), RequestError> {
         if users.is_empty() {
             return Ok(());
         }
@@ -103,7 +113,9 @@ impl ServiceContext {
         check_member_count(members + new.len())?;
         self.require_identities(&new).await?;
         for user in new {
-            self.encrypted_joins.check_member(group, user, "too many joins to this encrypted group in this hour").await?;
+            self.encrypted_joins
+                .check_member(group, user, "too many joins to this encrypted group in this hour")
+                .await?;
         }
         Ok(())
     }
@@ -128,6 +140,7 @@ fn require_member(state: &StateView<'_>, conversation: ConversationId, user: Use
 
 fn check_member_count(members: usize) -> Result<(), RequestError> {
     let most = Encryption::MEMBERS_MAX;
-    let too_many = || RequestError::new(Code::LimitReached, format!("an encrypted group can have at most {most} members"));
+    let too_many =
+        || RequestError::new(Code::LimitReached, format!("an encrypted group can have at most {most} members"));
     (members <= most).then_some(()).ok_or_else(too_many)
 }

@@ -42,7 +42,11 @@ impl Keys {
     }
 
     /// Like `roster`, and makes every member's account notify the conversation of its next change.
-    pub(super) async fn watch_roster(&self, user: UserId, conversation: ConversationId) -> Result<Roster, RequestError> {
+    pub(super) async fn watch_roster(
+        &self,
+        user: UserId,
+        conversation: ConversationId,
+    ) -> Result<Roster, RequestError> {
         let keys = self.read_keys(user, conversation).await?;
         let members = self.members(conversation).await?;
         let accounts = self.read_accounts(conversation, &members).await?;
@@ -80,7 +84,11 @@ impl Keys {
         self.core.shard_of(conversation).read_linearizable(read).await?
     }
 
-    async fn read_accounts(&self, conversation: ConversationId, users: &[UserId]) -> Result<Vec<Account>, RequestError> {
+    async fn read_accounts(
+        &self,
+        conversation: ConversationId,
+        users: &[UserId],
+    ) -> Result<Vec<Account>, RequestError> {
         let read = |row: &IdentityRow| Account {
             devices: row.devices.iter().map(|one| (one.enrolled, one.id(), one.keys.credential.user)).collect(),
             is_watched: row.watchers.contains(&conversation),

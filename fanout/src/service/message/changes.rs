@@ -369,9 +369,7 @@ impl Messages {
 /// Checks that a record is a user message and has not been removed.
 pub(in crate::service) fn as_message(record: Record) -> Result<Record, RequestError> {
     match record.head {
-        head if !head.kind.is_message() => {
-            Err(RequestError::new(Code::NotAllowed, "that record is not a message"))
-        }
+        head if !head.kind.is_message() => Err(RequestError::new(Code::NotAllowed, "that record is not a message")),
         head if head.body == BodyPlace::Removed => Err(no_such_message(head.seq)),
         _ => Ok(record),
     }

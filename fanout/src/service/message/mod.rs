@@ -291,7 +291,10 @@ pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Opt
 #[inline(never)]
 fn check_other_kind(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
     if message.kind.plain() != RecordKind::ENCRYPTED {
-        return Some(RequestError::new(Code::BadField, "kind: must be from 1 (text) to 9 (forward), or 11 (encrypted)"));
+        return Some(RequestError::new(
+            Code::BadField,
+            "kind: must be from 1 (text) to 9 (forward), or 11 (encrypted)",
+        ));
     }
     envelope::check(limits, message.kind, &message.body).or_else(|| check_ids(sender, message))
 }

@@ -2,8 +2,8 @@
 //!
 //! Invariant: one rule admits readers and senders. A member must see the thread's root, or one of its replies.
 
-use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::BodyPlace;
+use logstore::id::{ConversationId, SeqId, UserId};
 use sequencer::state::StateView;
 use sequencer::{Level, Record, Refusal};
 

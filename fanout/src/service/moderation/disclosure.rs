@@ -41,7 +41,11 @@ impl Moderation<'_> {
         (copy.encoded_len() <= most).then_some(copy).ok_or_else(too_long)
     }
 
-    async fn is_signed_by_sender(self, Record { head, .. }: &Record, signed: &SignedMessage) -> Result<bool, RequestError> {
+    async fn is_signed_by_sender(
+        self,
+        Record { head, .. }: &Record,
+        signed: &SignedMessage,
+    ) -> Result<bool, RequestError> {
         let is_senders = |state: &StateView<'_>| {
             state.identity(head.sender).is_some_and(|row| row.identities.contains(&signed.device.identity))
         };

@@ -32,8 +32,8 @@ use sequencer::{BucketOwner, Command, Level, ModerationStep, Outcome, Record, Re
 use super::{ServiceContext, Services};
 use crate::{Code, RequestError};
 
-pub use disclosure::DisclosedCopy;
 pub use banned::RemovedMessages;
+pub use disclosure::DisclosedCopy;
 pub(in crate::service) use hold::{drop_expired_copies, erase_held_copies};
 pub use queue::{ReportDetails, ReportPage, ReportQuery};
 pub use removal::ContentPlace;

@@ -10,8 +10,8 @@ use openmls::prelude::{BasicCredential, CredentialWithKey, SignatureScheme};
 use openmls_rust_crypto::MemoryStorage;
 use openmls_traits::signatures::{Signer, SignerError};
 use skein_ids::UserId;
-use zeroize::Zeroizing;
 use skein_key_formats::primitives::{Fields, sign};
+use zeroize::Zeroizing;
 
 use crate::secret::{Secret, derive};
 use crate::{Credential, DeviceId, Error, package};

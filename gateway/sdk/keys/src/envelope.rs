@@ -15,8 +15,8 @@
 
 use aes_gcm::aead::{Aead, Payload};
 use aes_gcm::{Aes256Gcm, KeyInit};
-use skein_key_formats::require;
 use skein_key_formats::primitives::{Fields, VERSION};
+use skein_key_formats::require;
 
 use crate::secret::derive;
 use crate::{Device, DeviceId, Error, Key, KeyId, Origin, SignedMessage};

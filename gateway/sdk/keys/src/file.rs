@@ -8,7 +8,7 @@ use aes_gcm::aead::stream::{NewStream, StreamBE32, StreamPrimitive};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use sha2::{Digest, Sha256};
 use skein_ids::ClientMsgId;
-use skein_key_formats::primitives::{Fields};
+use skein_key_formats::primitives::Fields;
 
 use crate::secret::{Secret, derive};
 use crate::{Device, Error};

@@ -13,12 +13,12 @@ use openmls::prelude::{
 use openmls_rust_crypto::OpenMlsRustCrypto;
 use openmls_traits::OpenMlsProvider;
 use skein_ids::ConversationId;
+use skein_key_formats::primitives::Fields;
 use skein_key_formats::require;
-use skein_key_formats::primitives::{Fields};
 
 use crate::key::Devices;
 use crate::package::{self, SUITE, check_leaf};
-use crate::secret::{Secret};
+use crate::secret::Secret;
 use crate::{Credential, Device, DeviceId, Error};
 
 /// The largest commit or Welcome. One for 2,750 leaves has about 1.2 MB.

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 
 use skein_ids::{ConversationName, UserId};
+use skein_key_formats::primitives::Fields;
 use skein_key_formats::require;
-use skein_key_formats::primitives::{Fields};
 
 use crate::secret::{Secret, derive};
 use crate::{Credential, DeviceId, Error, Header, Identity, KeyId, Roster};

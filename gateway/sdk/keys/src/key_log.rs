@@ -9,8 +9,8 @@ use std::collections::HashSet;
 
 use prost::Message;
 use skein_ids::ConversationId;
+use skein_key_formats::primitives::Fields;
 use skein_key_formats::require;
-use skein_key_formats::primitives::{Fields};
 
 use crate::group::{Epoch, Group, PART_BYTES_MAX};
 use crate::key::{Devices, check_of};

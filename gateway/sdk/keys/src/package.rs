@@ -16,7 +16,7 @@ use openmls_traits::OpenMlsProvider;
 use openmls_traits::random::OpenMlsRand;
 use skein_key_formats::require;
 
-use crate::secret::{Secret};
+use crate::secret::Secret;
 use crate::{Credential, Device, Error};
 
 pub(crate) const SUITE: Ciphersuite = Ciphersuite::MLS_128_DHKEMX25519_AES128GCM_SHA256_Ed25519;

@@ -5,9 +5,9 @@ use std::str::FromStr;
 
 use ed25519_dalek::SigningKey;
 use skein_ids::UserId;
-use zeroize::Zeroizing;
+use skein_key_formats::primitives::hash;
 use skein_key_formats::require;
-use skein_key_formats::primitives::{hash};
+use zeroize::Zeroizing;
 
 use crate::secret::{derive, random};
 use crate::{Credential, Device, Error, Identity};

@@ -1,7 +1,7 @@
 //! The devices that the server lists for a conversation, and their packages.
 
-use std::collections::{HashMap, HashSet};
 use skein_key_formats::require;
+use std::collections::{HashMap, HashSet};
 
 use crate::package::Package;
 use crate::{DeviceId, Error, KeyId};

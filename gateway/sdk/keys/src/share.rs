@@ -4,8 +4,8 @@
 
 use openmls::prelude::{HpkeCiphertext, OpenMlsCrypto};
 use openmls_rust_crypto::RustCrypto;
-use zeroize::Zeroizing;
 use skein_key_formats::primitives::{Fields, labeled};
+use zeroize::Zeroizing;
 
 use crate::key::read_secret_and_credentials;
 use crate::package::{Package, SUITE};

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use skein_ids::UserId;
-use skein_key_formats::primitives::{hash};
+use skein_key_formats::primitives::hash;
 
 use crate::{Credential, Identity, Key};
 

@@ -18,7 +18,10 @@ use crate::wire::{convert, proto};
 pub(super) async fn encrypt(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let conversation = convert::conversation_id(&parse::<proto::EncryptConversation>(body)?.conversation)?;
     if !core.allows_encryption {
-        return Err(RequestError::new(Code::Forbidden, "the operator does not allow encryption: see encryption.allowed"));
+        return Err(RequestError::new(
+            Code::Forbidden,
+            "the operator does not allow encryption: see encryption.allowed",
+        ));
     }
     Ok(encode(&proto::EncryptedFrom { seq_id: core.services().keys.encrypt(caller.user, conversation).await?.0 }))
 }
@@ -48,7 +51,8 @@ pub(super) async fn enroll(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
         super::account::require_owner(core, caller, &password).await?;
     }
     let pair = |keys: proto::DeviceKeys| (keys.credential, keys.key_package);
-    let enrolment = Enrolment { device: pair(device.unwrap_or_default()), recovery: recovery.map(pair), replaces: replace };
+    let enrolment =
+        Enrolment { device: pair(device.unwrap_or_default()), recovery: recovery.map(pair), replaces: replace };
     done(core.services().keys.enroll(open_session(core, caller).await?, enrolment).await)
 }
 
@@ -65,7 +69,10 @@ pub(super) async fn remove(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
 
 pub(super) async fn get(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let users = Vec::from_iter(parse::<proto::GetKeys>(body)?.users.into_iter().map(UserId));
-    let convert = |DeviceKeys { credential, package }| proto::DeviceKeys { credential: credential.encode().into(), key_package: package };
+    let convert = |DeviceKeys { credential, package }| proto::DeviceKeys {
+        credential: credential.encode().into(),
+        key_package: package,
+    };
     let devices = core.services().keys.published(&users).await?.into_iter().map(convert).collect();
     Ok(encode(&proto::KeysList { devices }))
 }
@@ -113,7 +120,8 @@ pub(super) async fn share(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
 pub(super) async fn log(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::ReadKeyLog { conversation, after } = parse(body)?;
     let conversation = convert::conversation_id(&conversation)?;
-    let KeyLogPage { items, next_after, history } = core.services().keys.log(session_of(caller), conversation, after).await?;
+    let KeyLogPage { items, next_after, history } =
+        core.services().keys.log(session_of(caller), conversation, after).await?;
     Ok(encode(&proto::KeyLogPage {
         items: items.into_iter().map(|item| item_to_proto(item, caller.user)).collect(),
         next_after: next_after.unwrap_or(0),

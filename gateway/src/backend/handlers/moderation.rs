@@ -1,14 +1,14 @@
 //! Handlers for reports and for moderators' removals.
 
+use bytes::{Bytes, BytesMut};
 use fanout::Extras;
 use fanout::service::DisclosedCopy;
-use skein_key_formats::SignedMessage;
-use bytes::{Bytes, BytesMut};
 use fanout::service::{ContentField, ContentPlace, ReportDetails, ReportKind, ReportQuery, ReportReason, ReportStatus};
 use fanout::{ForwardedMessage, RequestError};
 use logstore::id::{ConversationId, SeqId, UserId};
 use prost::Message;
 use sequencer::state::{ReportSubject, ReportedContent};
+use skein_key_formats::SignedMessage;
 
 use super::Answer;
 use super::media::{download_to_proto, optional_conversation};
@@ -40,7 +40,13 @@ pub(super) async fn report_group(core: &LocalCore, caller: Caller, body: Bytes) 
     file(core, caller, subject, (&reason, text), None).await
 }
 
-async fn file(core: &LocalCore, caller: Caller, subject: ReportSubject, (reason, text): (&str, String), signed: Option<SignedMessage>) -> Answer {
+async fn file(
+    core: &LocalCore,
+    caller: Caller,
+    subject: ReportSubject,
+    (reason, text): (&str, String),
+    signed: Option<SignedMessage>,
+) -> Answer {
     let reason = ReportReason::parse("reason", reason)?;
     let is_new = core.services().moderation().await?.report(caller.user, subject, reason, text, signed).await?;
     Ok(encode(&proto::ReportReply { duplicate: !is_new }))
@@ -116,7 +122,8 @@ fn item_to_proto(content: &ReportedContent) -> proto::ReportedItem {
 /// Replaces a message with its payload, if the reporter has decrypted it. One that cannot be decoded stays as it is.
 fn unpack_payload(message: &mut ForwardedMessage, copy: &[u8]) -> Option<proto::Decrypted> {
     let verified = DisclosedCopy::decode(copy).ok()?.is_verified?;
-    let Ok(proto::Payload { kind, content, extras, files, .. }) = proto::Payload::decode(message.content.clone()) else {
+    let Ok(proto::Payload { kind, content, extras, files, .. }) = proto::Payload::decode(message.content.clone())
+    else {
         return Some(proto::Decrypted { verified, files: Vec::new() });
     };
     let Extras { preview, extra, .. } = extras.unwrap_or_default();

@@ -1,9 +1,9 @@
 //! Estimates the heap memory that each kind of row owns.
 
 use crate::row::{
-    BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, IdentityRow, InboxRow, KeyLogItemKind, KeyLogRow, MediaPage, MediaRow, MemberRow, NameRow,
-    PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow,
-    UserRow, UserShardsRow, WatcherRow,
+    BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, IdentityRow, InboxRow, KeyLogItemKind, KeyLogRow,
+    MediaPage, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent,
+    RequestsRow, SeqPage, ThreadRow, UploadsRow, UserRow, UserShardsRow, WatcherRow,
 };
 use crate::table::Weigh;
 
@@ -15,9 +15,9 @@ impl Weigh for ConversationRow {
             let drafts = upkeep.drafts.iter().map(|draft| size_of_val(draft) + draft.1.len()).sum::<usize>();
             let lists = size_of_val(&upkeep.recalled[..]) + size_of_val(&upkeep.lifetimes[..]);
             let former = upkeep.first_name.as_ref().map_or(0, String::len) + size_of_val(&upkeep.former_inviters[..]);
-            let keys = self.encryption().map_or(0, |keys| {
-                size_of_val(keys) + size_of_val(&keys.valid[..]) + size_of_val(&keys.authors[..])
-            });
+            let keys = self
+                .encryption()
+                .map_or(0, |keys| size_of_val(keys) + size_of_val(&keys.valid[..]) + size_of_val(&keys.authors[..]));
             size_of_val(&**upkeep) + lists + drafts + former + keys + upkeep.call.as_deref().map_or(0, size_of_val)
         });
         group + settings + upkeep

@@ -31,9 +31,9 @@ mod bot;
 mod cluster;
 mod contact;
 mod conversation;
+mod encryption;
 #[doc(hidden)]
 pub mod engine;
-mod encryption;
 mod group;
 mod import;
 mod media;

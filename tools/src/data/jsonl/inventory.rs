@@ -37,7 +37,8 @@ impl Inventory {
             Line::Conversation(line) => {
                 let name = ConversationId(line.conversation.0).name();
                 self.system_logs += usize::from(matches!(name, Some(ConversationName::System(_))));
-                self.encrypted_conversations += usize::from(line.upkeep.as_ref().is_some_and(|keep| keep.keys.is_some()));
+                self.encrypted_conversations +=
+                    usize::from(line.upkeep.as_ref().is_some_and(|keep| keep.keys.is_some()));
                 line.settings.iter().for_each(|settings| self.count_avatar(&settings.avatar));
             }
             Line::Record(record) => {

@@ -92,7 +92,12 @@ impl AccountKeys {
 impl ConversationKeys {
     pub fn of(keys: &Encryption) -> ConversationKeys {
         let Encryption { from, trimmed, last_item, newest, changes: _, history: _, valid: _, authors: _ } = keys;
-        ConversationKeys { from: from.0, trimmed: *trimmed, last_item: *last_item, newest: newest.map(|key| hex(key.0)) }
+        ConversationKeys {
+            from: from.0,
+            trimmed: *trimmed,
+            last_item: *last_item,
+            newest: newest.map(|key| hex(key.0)),
+        }
     }
 
     pub fn row(&self) -> Encryption {

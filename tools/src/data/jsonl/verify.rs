@@ -180,7 +180,7 @@ impl Verifier {
             | Line::Paged(_)
             | Line::Key(_) => ExportSection::Conversations,
             Line::Record(_) | Line::Trimmed(_) => ExportSection::Records,
-            Line::End(_) => return Ok(()),
+            Line::End(_) => return self.check_key_log_is_whole(),
         };
         if (self.part == ExportSection::Nothing) != (part == ExportSection::Header) {
             return Err("an export must have exactly one header, on its first line".into());
@@ -190,7 +190,7 @@ impl Verifier {
         })?;
         self.part = part;
         if part != ExportSection::Conversations || matches!(line, Line::Conversation(_)) {
-            check_condition(self.key_items.is_empty(), || format!("item {} of a key log is missing", self.key_items.start))?;
+            self.check_key_log_is_whole()?;
         }
         if !matches!(line, Line::Changed(_) | Line::Reactor(_)) {
             self.check_reacting_user_counts()?;
@@ -396,9 +396,15 @@ impl Verifier {
         Ok(())
     }
 
+    fn check_key_log_is_whole(&self) -> CheckResult {
+        check_condition(self.key_items.is_empty(), || format!("item {} of a key log is missing", self.key_items.start))
+    }
+
     fn verify_key_item(&mut self, line: &KeyItemLine) -> CheckResult {
         let number = line.number;
-        check_condition(self.key_items.next() == Some(number), || format!("item {number} of a key log is out of order"))?;
+        check_condition(self.key_items.next() == Some(number), || {
+            format!("item {number} of a key log is out of order")
+        })?;
         check_condition(line.rows().is_some(), || format!("item {number} of a key log is not valid"))
     }
 

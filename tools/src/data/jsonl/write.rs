@@ -187,7 +187,8 @@ impl<W: Write> ExportWriter<'_, W> {
 
     fn write_key_log(&mut self, id: ConversationId, keys: &Encryption) -> anyhow::Result<()> {
         for number in keys.trimmed + 1..=keys.last_item {
-            let missing = || anyhow::anyhow!("item {number} of the key log of conversation {id} is missing or incomplete");
+            let missing =
+                || anyhow::anyhow!("item {number} of the key log of conversation {id} is missing or incomplete");
             let row = |piece| self.find_row(&Key::KeyLog(id, number, piece));
             let Some(Row::KeyLog(KeyLogRow::Item(item))) = row(0)? else { return Err(missing()) };
             let mut data = Vec::new();

@@ -6,7 +6,9 @@ use super::SkeinClient;
 use crate::convert::{parse_conversation, parse_device, parse_position, parse_user};
 use crate::error::SkeinError;
 use crate::observe::EncryptionObserver;
-use crate::records::{EncryptionDevice, EncryptionNotice, EncryptionState, MessageProvenance, PeerSafetyNumber, to_strings};
+use crate::records::{
+    EncryptionDevice, EncryptionNotice, EncryptionState, MessageProvenance, PeerSafetyNumber, to_strings,
+};
 
 /// Returns a new recovery key. Whoever loses it and their devices loses their encrypted messages.
 #[uniffi::export]

@@ -102,7 +102,10 @@ impl Device {
         let is_about_keys = record.kind == RecordKind::KEYS && !record.begins_encryption();
         if let Some(event) = describe_change(&record) {
             self.events.publish(event);
-        } else if !is_expired && !is_about_keys && !matches!(record.conversation.name(), Some(ConversationName::System(_))) {
+        } else if !is_expired
+            && !is_about_keys
+            && !matches!(record.conversation.name(), Some(ConversationName::System(_)))
+        {
             self.change_transient(|transient| transient.stop_typing(record.conversation, record.sender));
             self.events.publish(Entry::Message(Arc::new(record)));
         }

@@ -3,8 +3,8 @@
 use skein_client::{ReactionCount, ReaderPage, RecordKind, Refusal, StreamState};
 
 use super::{
-    FileAttachment, FileProgress, GroupNotice, MessageCall, MessageThread, OutgoingFile, PendingFile, UnreadableReason, UserSummary,
-    signed_count, to_strings,
+    FileAttachment, FileProgress, GroupNotice, MessageCall, MessageThread, OutgoingFile, PendingFile, UnreadableReason,
+    UserSummary, signed_count, to_strings,
 };
 
 /// A message in its newest version: one of the history, or one that waits in the send queue.

@@ -19,7 +19,9 @@ mod thread;
 pub use call::{CallCredentials, ChatCall, ChatCallEvent, MessageCall};
 pub use conversation::{ConversationList, ConversationSummary, TimelineSnapshot};
 pub use device::{DeviceKind, SignedInDevice, WebPushProvider};
-pub use encryption::{EncryptionDevice, EncryptionNotice, EncryptionState, MessageProvenance, PeerSafetyNumber, UnreadableReason};
+pub use encryption::{
+    EncryptionDevice, EncryptionNotice, EncryptionState, MessageProvenance, PeerSafetyNumber, UnreadableReason,
+};
 pub use event::{ClientEvent, UserSignalPage};
 pub use file::{FileAttachment, FileProgress, OutgoingFile, PendingFile};
 pub use group::{GroupBanPage, GroupChanges, GroupDetails, GroupMember, GroupNotice, GroupRole};

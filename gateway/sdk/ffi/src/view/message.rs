@@ -64,7 +64,8 @@ impl View<'_> {
     fn describe_message(&mut self, record: &Record, is_own: bool) -> Result<ChatMessage, SkeinError> {
         let (kind, text, extras) = (MessageKind::from(record.kind), text_of(record), &record.extras);
         let unreadable = record.unreadable().map(UnreadableReason::from);
-        let has_data = text.is_none() && kind != MessageKind::Notice && unreadable.is_none() && !record.content.is_empty();
+        let has_data =
+            text.is_none() && kind != MessageKind::Notice && unreadable.is_none() && !record.content.is_empty();
         let (sender, files) = (
             record.membership.as_ref().map_or(record.sender, |change| change.actor),
             FileAttachment::described_in(extras),

@@ -106,7 +106,12 @@ impl<H: Host> Keyring<H> {
         let own = Device::decode(&self.get(rows::account()).await?.device).ok().map(|device| device.id());
         let convert = |listed: proto::EnrolledDevice| {
             let id = Credential::decode(&listed.credential).ok().filter(|one| !one.is_recovery())?.id();
-            Some(EnrolledDevice { id, enrolled: TimeMs(listed.enrolled_ms), session: listed.session, is_this: own == Some(id) })
+            Some(EnrolledDevice {
+                id,
+                enrolled: TimeMs(listed.enrolled_ms),
+                session: listed.session,
+                is_this: own == Some(id),
+            })
         };
         Ok(self.account().await?.devices.into_iter().filter_map(convert).collect())
     }
@@ -140,7 +145,8 @@ impl<H: Host> Keyring<H> {
     /// Returns the enrolled device.
     pub(super) async fn device(&self) -> Result<Device, Failure> {
         let row = self.get(rows::account()).await?;
-        let missing = || refusal(Code::UnboundDevice, "this device is not set up for encryption: enter the recovery key");
+        let missing =
+            || refusal(Code::UnboundDevice, "this device is not set up for encryption: enter the recovery key");
         Device::decode(&row.device).ok().filter(|_| row.is_listed).ok_or_else(missing)
     }
 

@@ -37,7 +37,7 @@ impl<H: Host> Keyring<H> {
         for place in messages {
             let conversation = ConversationId::from_bytes(id_of(&place.conversation));
             let found = ignore_final(self.read_message(conversation, SeqId(place.seq_id)).await)?.flatten();
-            let files = found.and_then(|(_, signed)| payload_of(&signed)).map(|payload| payload.files);
+            let files = found.and_then(|(_, signed)| payload_of(&signed.payload)).map(|payload| payload.files);
             if let Some(file) = files.into_iter().flatten().find(|file| file.media == media.0) {
                 return Ok(Some(file));
             }
@@ -66,7 +66,12 @@ impl<H: Host> Keyring<H> {
 }
 
 impl<H: Host> Transaction<'_, H> {
-    pub(super) async fn note_attachment(&mut self, media: MediaId, id: ConversationId, seq: SeqId) -> Result<(), Failure> {
+    pub(super) async fn note_attachment(
+        &mut self,
+        media: MediaId,
+        id: ConversationId,
+        seq: SeqId,
+    ) -> Result<(), Failure> {
         let FileRow { mut messages, .. } = self.get(rows::file(media)).await?;
         let place = proto::CursorMove { conversation: id_bytes(id), seq_id: seq.0 };
         if !messages.contains(&place) {

@@ -57,7 +57,7 @@ use skein_model::{Code, RequestError};
 use skein_protocol::operation::Operation;
 
 pub use account::{EnrolledDevice, State, Status};
-pub use opening::{Incoming, Opened, Place, Provenance, Unreadable};
+pub use opening::{Incoming, Opened, Place, Provenance, Unreadable, payload_of};
 pub use pins::{Notice, NoticeKind, SafetyNumber};
 pub use sealing::{Edit, Sealed};
 

@@ -100,7 +100,8 @@ impl Incoming {
     /// Takes what a keyring needs of a record.
     pub fn new(record: Threaded<proto::Record>, place: Place) -> Incoming {
         let (call, (record, thread)) = (record.call(), record.into_parts());
-        let (place, kind) = record.edited.map_or((place, record.kind), |edit| (Place::Edit(SeqId(edit.seq_id)), edit.kind));
+        let (place, kind) =
+            record.edited.map_or((place, record.kind), |edit| (Place::Edit(SeqId(edit.seq_id)), edit.kind));
         Incoming {
             conversation: ConversationId::from_bytes(id_of(&record.conversation)),
             seq: SeqId(record.seq_id),
@@ -180,10 +181,17 @@ impl<H: Host> Keyring<H> {
         conversation: ConversationId,
         seq: SeqId,
     ) -> Result<Option<(Origin, SignedMessage)>, Failure> {
-        let request = proto::History { conversation: id_bytes(conversation), from_seq: seq.0, to_seq: seq.0, ..Default::default() };
+        let request = proto::History {
+            conversation: id_bytes(conversation),
+            from_seq: seq.0,
+            to_seq: seq.0,
+            ..Default::default()
+        };
         let page: proto::HistoryReply = self.call(Operation::History, &request).await?;
-        let found = page.records.into_iter().map(|record| Incoming::new(Threaded::new(record, SeqId(0)), Place::History));
-        let mut found = found.filter(|record| (record.conversation, record.seq) == (conversation, seq) && !record.is_removed);
+        let found =
+            page.records.into_iter().map(|record| Incoming::new(Threaded::new(record, SeqId(0)), Place::History));
+        let mut found =
+            found.filter(|record| (record.conversation, record.seq) == (conversation, seq) && !record.is_removed);
         let record = found.next().ok_or_else(|| refusal(Code::BadRange, format!("there is no message {seq}")))?;
         let Some(id) = record.key() else { return Ok(None) };
         let origin = Origin::new(conversation, record.sender, record.id);
@@ -257,9 +265,16 @@ impl<H: Host> Keyring<H> {
     ) -> Result<Vec<Opened>, Failure> {
         let mut opener = Opener { transaction: self.begin(), history, account: self.get(rows::account()).await?, keys };
         let names = |one: &Incoming| {
-            [rows::seq(one.conversation, one.message_seq()).0, rows::id(one.conversation, one.sender, one.id).0, rows::pin(one.sender).0]
+            [
+                rows::seq(one.conversation, one.message_seq()).0,
+                rows::id(one.conversation, one.sender, one.id).0,
+                rows::pin(one.sender).0,
+            ]
         };
-        opener.transaction.load(records.iter().filter(|record| record.key().is_some()).flat_map(names).collect()).await?;
+        opener
+            .transaction
+            .load(records.iter().filter(|record| record.key().is_some()).flat_map(names).collect())
+            .await?;
         let mut opened = vec![Opened::Unchanged; records.len()];
         // An edit needs its message, which a page of history may list after it.
         for (_, at) in BTreeSet::from_iter(records.iter().enumerate().map(|(at, record)| (record.seq, at))) {
@@ -274,11 +289,15 @@ impl<H: Host> Opener<'_, H> {
         let is_edit = matches!(record.place, Place::Edit(_));
         if let Some(change) = &record.membership {
             let users = |ids: &[u64]| Vec::from_iter(ids.iter().copied().map(UserId));
-            self.transaction.note_members((record.conversation, record.seq), &users(&change.joined), &users(&change.left)).await?;
+            self.transaction
+                .note_members((record.conversation, record.seq), &users(&change.joined), &users(&change.left))
+                .await?;
         }
         let opened = match (record.kind, record.call) {
             _ if record.is_removed => Opened::Unchanged,
-            (RecordKind::KEYS, _) if !is_edit => self.transaction.mark_pending(record.conversation).await.map(|()| Opened::Unchanged)?,
+            (RecordKind::KEYS, _) if !is_edit => {
+                self.transaction.mark_pending(record.conversation).await.map(|()| Opened::Unchanged)?
+            }
             (kind, _) if !kind.is_countable() && !is_edit => Opened::Unchanged,
             (RecordKind::ENCRYPTED, None) => self.open_envelope(record).await?,
             (RecordKind::TEXT, Some(call)) => self.open_call(record, call).await?,
@@ -293,13 +312,18 @@ impl<H: Host> Opener<'_, H> {
         if seen.history == self.history && !seen.id.is_empty() {
             return Ok(Opened::Unreadable(Unreadable::Rejected));
         }
-        Ok(Opened::Message(proto::Payload { kind: RecordKind::TEXT.0.into(), content: call.to_text().into(), ..Default::default() }))
+        Ok(Opened::Message(proto::Payload {
+            kind: RecordKind::TEXT.0.into(),
+            content: call.to_text().into(),
+            ..Default::default()
+        }))
     }
 
     async fn open_envelope(&mut self, record: &Incoming) -> Result<Opened, Failure> {
         let rejected = Opened::Unreadable(Unreadable::Rejected);
         let (Some(id), Some(mut seen)) = (record.key(), self.locate(record).await?) else { return Ok(rejected) };
-        let (name, origin) = (rows::seq(record.conversation, record.message_seq()), origin_of(record.conversation, &seen));
+        let (name, origin) =
+            (rows::seq(record.conversation, record.message_seq()), origin_of(record.conversation, &seen));
         let Some(key) = self.keys.get(&id).cloned() else {
             self.transaction.put(name, &seen);
             let is_earlier = self.account.is_listed && record.sent_at.0 < self.account.identity_since_ms;
@@ -307,8 +331,10 @@ impl<H: Host> Opener<'_, H> {
         };
         let Ok(signed) = key.open(origin, &record.content) else { return Ok(rejected) };
         let may_be_older = matches!(record.place, Place::Delivered | Place::Version(_));
-        let payload = payload_of(&signed).filter(|payload| payload.thread == record.thread.0);
-        let Some(payload) = payload.filter(|_| may_be_older || signed.revision >= seen.revision) else { return Ok(rejected) };
+        let payload = payload_of(&signed.payload).filter(|payload| payload.thread == record.thread.0);
+        let Some(payload) = payload.filter(|_| may_be_older || signed.revision >= seen.revision) else {
+            return Ok(rejected);
+        };
         if !self.claim_position(origin, record.message_seq()).await? {
             return Ok(rejected);
         }
@@ -353,8 +379,9 @@ fn origin_of(conversation: ConversationId, row: &SeqRow) -> Origin {
 }
 
 /// Decodes a payload, and keeps of it what the server would have accepted as plaintext.
-pub(super) fn payload_of(signed: &SignedMessage) -> Option<proto::Payload> {
-    let mut payload = proto::Payload::decode(&signed.payload[..]).ok().filter(|payload| check_payload(payload).is_ok())?;
+#[doc(hidden)]
+pub fn payload_of(encoded: &[u8]) -> Option<proto::Payload> {
+    let mut payload = proto::Payload::decode(encoded).ok().filter(|payload| check_payload(payload).is_ok())?;
     let extras = Extras { stream: 0, ..payload.extras.take().unwrap_or_default() };
     let has_bad_quote = extras.reply_to.as_ref().is_some_and(|quote| !(1..1 << 53).contains(&quote.seq_id));
     if has_bad_quote || payload.files.len() > skein_model::extras::MEDIA_MAX {

@@ -71,7 +71,9 @@ impl NoticeKind {
     /// The kind that has this number.
     pub fn from_number(number: u32) -> Option<NoticeKind> {
         use NoticeKind::*;
-        [IdentityChanged, DeviceReturned, NeedsConsent, UnannouncedReader, InvalidDevice].into_iter().find(|kind| *kind as u32 == number)
+        [IdentityChanged, DeviceReturned, NeedsConsent, UnannouncedReader, InvalidDevice]
+            .into_iter()
+            .find(|kind| *kind as u32 == number)
     }
 }
 
@@ -80,7 +82,10 @@ impl<H: Host> Keyring<H> {
     pub async fn safety_number(&self, user: UserId) -> Result<SafetyNumber, Failure> {
         let (digits, present) = self.present_pin(user).await?;
         let pin = self.get(rows::pin(user)).await?.pin();
-        Ok(SafetyNumber { digits, is_verified: pin.is_some_and(|pin| pin.is_verified && pin.identity == present.identity) })
+        Ok(SafetyNumber {
+            digits,
+            is_verified: pin.is_some_and(|pin| pin.is_verified && pin.identity == present.identity),
+        })
     }
 
     /// Pins the identity whose safety number has these `digits`, as verified or not. Either way the user consents to it, and
@@ -217,7 +222,12 @@ impl<H: Host> Transaction<'_, H> {
 impl PinRow {
     pub(super) fn pin(&self) -> Option<Pin> {
         let identity = Identity(self.identities.last()?[..].try_into().ok()?);
-        Some(Pin { identity, is_verified: self.is_verified, serials: self.serials.clone(), serial_max: self.serial_max })
+        Some(Pin {
+            identity,
+            is_verified: self.is_verified,
+            serials: self.serials.clone(),
+            serial_max: self.serial_max,
+        })
     }
 
     fn set(&mut self, pin: &Pin) {

@@ -74,7 +74,11 @@ impl<H: Host> Keyring<H> {
     }
 
     /// Says that the server has refused these messages with `stale_key`. Seal them again.
-    pub async fn refused(&self, conversation: ConversationId, messages: &[(ClientMsgId, Bytes)]) -> Result<(), Failure> {
+    pub async fn refused(
+        &self,
+        conversation: ConversationId,
+        messages: &[(ClientMsgId, Bytes)],
+    ) -> Result<(), Failure> {
         without_conflict!(self.forget_keys(conversation, messages))
     }
 
@@ -96,11 +100,21 @@ impl<H: Host> Keyring<H> {
         check_payload(&payload)?;
         let revision = request.timestamp().0.max(signed.revision.saturating_add(1));
         for _ in 0..ATTEMPTS_MAX {
-            let Sealed { content, extras } = without_conflict!(self.seal_edit(history, (origin, request, revision), &payload))?;
+            let Sealed { content, extras } =
+                without_conflict!(self.seal_edit(history, (origin, request, revision), &payload))?;
             let (id, request_id) = (id_bytes(conversation), request.0.to_be_bytes().to_vec().into());
-            let sealed = proto::EditMessage { conversation: id, seq_id: seq.0, request_id, content, extras: Some(extras), remove_extra: true };
+            let sealed = proto::EditMessage {
+                conversation: id,
+                seq_id: seq.0,
+                request_id,
+                content,
+                extras: Some(extras),
+                remove_extra: true,
+            };
             match self.call::<proto::EditReply>(Operation::EditMessage, &sealed).await {
-                Err(failure) if failure.code() == Some(Code::StaleKey) => self.refused(conversation, &[(request, sealed.content)]).await?,
+                Err(failure) if failure.code() == Some(Code::StaleKey) => {
+                    self.refused(conversation, &[(request, sealed.content)]).await?
+                }
                 reply => return reply.map(|reply| SeqId(reply.seq_id)),
             }
         }
@@ -183,12 +197,17 @@ impl<H: Host> Keyring<H> {
         })
     }
 
-    async fn forget_keys(&self, conversation: ConversationId, messages: &[(ClientMsgId, Bytes)]) -> Result<(), Failure> {
+    async fn forget_keys(
+        &self,
+        conversation: ConversationId,
+        messages: &[(ClientMsgId, Bytes)],
+    ) -> Result<(), Failure> {
         let mut transaction = self.begin();
         transaction.load(messages.iter().map(|(id, _)| rows::id(conversation, self.user, *id).0).collect()).await?;
         let mut log = transaction.get(rows::log(conversation)).await?;
         for (id, envelope) in messages {
-            let (stale, mut row) = (KeyId::of_envelope(envelope)?, transaction.get(rows::id(conversation, self.user, *id)).await?);
+            let (stale, mut row) =
+                (KeyId::of_envelope(envelope)?, transaction.get(rows::id(conversation, self.user, *id)).await?);
             [&mut row.key, &mut log.sending].into_iter().filter(|key| **key == stale.0).for_each(Vec::clear);
             transaction.put(rows::id(conversation, self.user, *id), &row);
         }
@@ -214,7 +233,12 @@ pub(super) fn check_payload(payload: &proto::Payload) -> Result<(), Failure> {
     }
 }
 
-fn seal(key: &Key, device: &Device, (origin, revision): (Origin, u64), payload: &proto::Payload) -> Result<Sealed, Failure> {
+fn seal(
+    key: &Key,
+    device: &Device,
+    (origin, revision): (Origin, u64),
+    payload: &proto::Payload,
+) -> Result<Sealed, Failure> {
     let Extras { mentions, mentions_all, reply_to, media, .. } = payload.extras.clone().unwrap_or_default();
     let reply_to = reply_to.map(|quote| Quote { preview: String::new(), ..quote });
     let content = key.seal(device, origin, revision, &payload.encode_to_vec())?.into();

@@ -70,7 +70,9 @@ impl<H: Host> Keyring<H> {
         for _ in 0..ATTEMPTS_MAX {
             match self.choose_or_make_key(conversation).await {
                 Ok(Some(key)) => return Ok(key),
-                Err(failure) if failure != Failure::Conflict && failure.code() != Some(Code::StaleKey) => return Err(failure),
+                Err(failure) if failure != Failure::Conflict && failure.code() != Some(Code::StaleKey) => {
+                    return Err(failure);
+                }
                 _ => {}
             }
         }
@@ -89,7 +91,9 @@ impl<H: Host> Keyring<H> {
         self.sync(conversation).await?;
         for id in listed.reply.valid.clone().iter().rev().map(|id| KeyId(id_of(id))) {
             let Some(key) = self.key_of(id, &self.get(rows::key(id)).await?) else { continue };
-            if key.header.conversation == conversation && self.with_packages(&mut listed, |roster| key.covers(roster)).await? {
+            if key.header.conversation == conversation
+                && self.with_packages(&mut listed, |roster| key.covers(roster)).await?
+            {
                 return self.adopt(&key, &listed).await.map(|()| Some(key));
             }
         }
@@ -141,7 +145,12 @@ impl<H: Host> Keyring<H> {
     }
 
     /// Makes an entry, and stores its MLS state.
-    async fn propose(&self, conversation: ConversationId, device: &Device, listed: &mut Listed) -> Result<Entry, Failure> {
+    async fn propose(
+        &self,
+        conversation: ConversationId,
+        device: &Device,
+        listed: &mut Listed,
+    ) -> Result<Entry, Failure> {
         let mut transaction = self.begin();
         let mut row = transaction.get(rows::log(conversation)).await?;
         let mut log = self.load_mls(conversation).await?;
@@ -172,14 +181,17 @@ impl<H: Host> Keyring<H> {
             transaction.notify(Notice::new(NoticeKind::UnannouncedReader, UserId(*user), conversation)).await?;
         }
         if row.sending != key.id().0 {
-            for left_out in listed.reply.devices.iter().filter(|one| !key.devices.contains_key(&DeviceId(id_of(&one.enrolled)))) {
+            for left_out in
+                listed.reply.devices.iter().filter(|one| !key.devices.contains_key(&DeviceId(id_of(&one.enrolled))))
+            {
                 transaction.notify(Notice::new(NoticeKind::InvalidDevice, UserId(left_out.user), conversation)).await?;
             }
         }
         (row.readers, row.sending) = (readers, if blocking.is_none() { key.id().0.into() } else { Vec::new() });
         transaction.put(rows::log(conversation), &row);
         transaction.commit().await?;
-        let why = |user| format!("the identity or the devices of user {user} have changed: compare safety numbers again");
+        let why =
+            |user| format!("the identity or the devices of user {user} have changed: compare safety numbers again");
         blocking.map_or(Ok(()), |user| Err(refusal(Code::NotAllowed, why(user))))
     }
 }
@@ -202,6 +214,9 @@ impl<H: Host> Transaction<'_, H> {
         (row.readers_seq, row.sending) = (seq.0, Vec::new());
         self.put(rows::log(conversation), &row);
         let (kind, id) = (NoticeKind::UnannouncedReader as u32, conversation.to_bytes());
-        self.drop_notices(|notice| notice.kind == kind && notice.conversation == id && joined.contains(&UserId(notice.user))).await
+        self.drop_notices(|notice| {
+            notice.kind == kind && notice.conversation == id && joined.contains(&UserId(notice.user))
+        })
+        .await
     }
 }

@@ -97,7 +97,8 @@ impl<H: Host> Keyring<H> {
     async fn answer(&self, conversation: ConversationId, item: &proto::KeyLogItem) -> Result<(), Failure> {
         let (user, ask) = (UserId(item.author), item.ask.clone().unwrap_or_default());
         let id = KeyId(id_of(&ask.key));
-        let key = self.key_of(id, &self.get(rows::key(id)).await?).filter(|key| key.header.conversation == conversation);
+        let key =
+            self.key_of(id, &self.get(rows::key(id)).await?).filter(|key| key.header.conversation == conversation);
         let Some(key) = key else { return Ok(()) };
         let devices = self.published(&[user]).await?;
         let device = devices.iter().find(|device| ask.enrolled[..] == DeviceId::of(&device.credential).0);

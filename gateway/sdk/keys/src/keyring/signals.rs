@@ -23,13 +23,22 @@ impl<H: Host> Keyring<H> {
     ) -> Result<String, Failure> {
         let _turn = self.take_turn(conversation).await;
         // The server checks no signal's key, so each call begins with one that is valid.
-        let key = if number == 1 { self.choose_key(conversation).await? } else { self.sending_key(conversation, history).await? };
+        let key = if number == 1 {
+            self.choose_key(conversation).await?
+        } else {
+            self.sending_key(conversation, history).await?
+        };
         let origin = Origin::new(conversation, self.user, ClientMsgId(seq.0.into()));
         Ok(BASE64.encode(key.seal(&self.device().await?, origin, number.into(), data.as_bytes())?))
     }
 
     /// Returns the plaintext of a signal's `data`. After a failure, drop the signal: its sender repeats it.
-    pub async fn open_signal(&self, (conversation, seq): (ConversationId, SeqId), number: u32, data: &str) -> Result<String, Failure> {
+    pub async fn open_signal(
+        &self,
+        (conversation, seq): (ConversationId, SeqId),
+        number: u32,
+        data: &str,
+    ) -> Result<String, Failure> {
         let rejected = || refusal(Code::NotAllowed, "the call's signal is not from the other user");
         let envelope = BASE64.decode(data).map_err(|_| rejected())?;
         let id = KeyId::of_envelope(&envelope)?;
@@ -38,8 +47,12 @@ impl<H: Host> Keyring<H> {
         let (key, peer) = (keys.remove(&id).ok_or_else(rejected)?, self.peer_in(conversation).ok_or_else(rejected)?);
         let signed = key.open(Origin::new(conversation, peer, ClientMsgId(seq.0.into())), &envelope)?;
         without_conflict!(self.note_caller(&key, &signed.device))?;
-        let is_pinned = self.get(rows::pin(peer)).await?.pin().is_some_and(|pin| pin.identity == signed.device.identity);
-        String::from_utf8(signed.payload).ok().filter(|_| is_pinned && signed.revision == u64::from(number)).ok_or_else(rejected)
+        let is_pinned =
+            self.get(rows::pin(peer)).await?.pin().is_some_and(|pin| pin.identity == signed.device.identity);
+        String::from_utf8(signed.payload)
+            .ok()
+            .filter(|_| is_pinned && signed.revision == u64::from(number))
+            .ok_or_else(rejected)
     }
 
     async fn note_caller(&self, key: &Key, device: &Credential) -> Result<(), Failure> {

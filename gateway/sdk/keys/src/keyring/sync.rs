@@ -67,7 +67,8 @@ impl<H: Host> Keyring<H> {
     }
 
     async fn page_after(&self, conversation: ConversationId, after: u64) -> Result<proto::KeyLogPage, Failure> {
-        self.call_as_device(Operation::ReadKeyLog, &proto::ReadKeyLog { conversation: id_bytes(conversation), after }).await
+        self.call_as_device(Operation::ReadKeyLog, &proto::ReadKeyLog { conversation: id_bytes(conversation), after })
+            .await
     }
 
     async fn apply_item(&self, reader: &mut Reader<'_, H>, item: proto::KeyLogItem) -> Result<(), Failure> {
@@ -87,7 +88,12 @@ impl<H: Host> Keyring<H> {
         Ok(())
     }
 
-    async fn apply_entry(&self, reader: &mut Reader<'_, H>, header: Header, item: &proto::KeyLogItem) -> Result<(), Failure> {
+    async fn apply_entry(
+        &self,
+        reader: &mut Reader<'_, H>,
+        header: Header,
+        item: &proto::KeyLogItem,
+    ) -> Result<(), Failure> {
         let known = reader.transaction.get(rows::key(header.id())).await?;
         if !known.header.is_empty() {
             reader.row.needs_recovery |= known.key.is_empty();

@@ -91,7 +91,12 @@ pub(crate) fn state(state: State) -> JsValue {
 
 pub(crate) fn device(device: EnrolledDevice) -> JsValue {
     let EnrolledDevice { id, enrolled, session, is_this, .. } = device;
-    object([("id", bytes(&id.0)), ("enrolledMs", (enrolled.0 as f64).into()), ("session", session.into()), ("isThis", is_this.into())])
+    object([
+        ("id", bytes(&id.0)),
+        ("enrolledMs", (enrolled.0 as f64).into()),
+        ("session", session.into()),
+        ("isThis", is_this.into()),
+    ])
 }
 
 pub(crate) fn provenance(provenance: Provenance) -> &'static str {
@@ -122,7 +127,11 @@ pub(crate) fn object<const N: usize>(fields: [(&str, JsValue); N]) -> JsValue {
 }
 
 fn notice(Notice { kind, user, conversation, .. }: Notice) -> JsValue {
-    object([("kind", notice_kind(kind).into()), ("user", user.0.into()), ("conversation", bytes(&conversation.to_bytes()))])
+    object([
+        ("kind", notice_kind(kind).into()),
+        ("user", user.0.into()),
+        ("conversation", bytes(&conversation.to_bytes())),
+    ])
 }
 
 fn bytes(bytes: &[u8]) -> JsValue {

@@ -88,11 +88,19 @@ impl Keyring {
     }
 
     pub async fn readers(&self, conversation: Vec<u8>) -> Thrown<Vec<u64>> {
-        Ok(self.0.readers(conversation_of(&conversation)?).await.map_err(thrown)?.into_iter().map(|user| user.0).collect())
+        Ok(self
+            .0
+            .readers(conversation_of(&conversation)?)
+            .await
+            .map_err(thrown)?
+            .into_iter()
+            .map(|user| user.0)
+            .collect())
     }
 
     pub async fn provenance(&self, conversation: Vec<u8>, seq: u64) -> Thrown<String> {
-        Ok(convert::provenance(self.0.provenance(conversation_of(&conversation)?, SeqId(seq)).await.map_err(thrown)?).into())
+        Ok(convert::provenance(self.0.provenance(conversation_of(&conversation)?, SeqId(seq)).await.map_err(thrown)?)
+            .into())
     }
 
     #[wasm_bindgen(js_name = safetyNumber, unchecked_return_type = "unknown")]
@@ -122,7 +130,14 @@ impl Keyring {
             seq => Place::Version(SeqId(seq)),
         };
         let records = decode::<Records>(&records)?.records.into_iter().map(|record| Incoming::new(record, place));
-        Ok(self.0.open(&history, &Vec::from_iter(records)).await.map_err(thrown)?.into_iter().map(convert::opened).collect())
+        Ok(self
+            .0
+            .open(&history, &Vec::from_iter(records))
+            .await
+            .map_err(thrown)?
+            .into_iter()
+            .map(convert::opened)
+            .collect())
     }
 
     /// Takes a `Send` with the messages of one conversation, and returns one with the first of them encrypted.
@@ -171,7 +186,10 @@ impl Keyring {
     #[wasm_bindgen(js_name = sealSignal)]
     pub async fn seal_signal(&self, history: Vec<u8>, signal: Vec<u8>) -> Thrown<String> {
         let proto::CallSignal { conversation, seq_id, number, data, .. } = decode(&signal)?;
-        self.0.seal_signal(&history, (conversation_of(&conversation)?, SeqId(seq_id)), number, &data).await.map_err(thrown)
+        self.0
+            .seal_signal(&history, (conversation_of(&conversation)?, SeqId(seq_id)), number, &data)
+            .await
+            .map_err(thrown)
     }
 
     /// Takes a `CallSignal`, and returns its plaintext.

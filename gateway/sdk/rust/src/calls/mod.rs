@@ -31,7 +31,7 @@ pub use event::{CallEvent, CallStatus};
 use self::known::means_call_is_removed;
 use self::tracker::Tracker;
 use crate::session::{Connect, is_retryable};
-use crate::{CallSignal, Backoff, Call, CallAccess, CallId, CallState, Connection, Error, MessageClock, SessionSender};
+use crate::{Backoff, Call, CallAccess, CallId, CallSignal, CallState, Connection, Error, MessageClock, SessionSender};
 
 /// How long a request is repeated. It covers a failover, and is half of the default time for which a call rings.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

@@ -26,7 +26,10 @@ impl Connection {
 
     /// Adds what a store knows, and returns what the server has listed since the last call.
     #[cfg(feature = "sqlite")]
-    pub(crate) fn exchange_encrypted(&self, known: &BTreeMap<ConversationId, SeqId>) -> BTreeMap<ConversationId, SeqId> {
+    pub(crate) fn exchange_encrypted(
+        &self,
+        known: &BTreeMap<ConversationId, SeqId>,
+    ) -> BTreeMap<ConversationId, SeqId> {
         let mut encrypted = self.handle.shared.encrypted.lock();
         encrypted.all.extend(known);
         std::mem::take(&mut encrypted.listed)

@@ -116,7 +116,11 @@ struct ThreadedDeliver {
 }
 
 /// Decodes a push, and adds its replies to `roots`. Returns `None` for types this client does not know.
-pub(super) fn decode_push(frame: Frame, roots: &mut ThreadRoots, note_rows: impl Fn(&[proto::Conversation])) -> Result<Option<Push>, Error> {
+pub(super) fn decode_push(
+    frame: Frame,
+    roots: &mut ThreadRoots,
+    note_rows: impl Fn(&[proto::Conversation]),
+) -> Result<Option<Push>, Error> {
     let body = frame.body;
     let Some(operation) = Operation::from_number(frame.header.operation) else { return Ok(None) };
     Ok(Some(match operation {

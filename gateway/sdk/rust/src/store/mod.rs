@@ -24,7 +24,9 @@ pub use client::{Client, Update, Updates};
 pub use description::{DescribedFile, described_files};
 pub use error::StoreError;
 #[cfg(feature = "encryption")]
-pub use skein_keys::keyring::{EnrolledDevice, Notice, NoticeKind, Provenance, SafetyNumber, State as KeysState, Status as KeysStatus};
+pub use skein_keys::keyring::{
+    EnrolledDevice, Notice, NoticeKind, Provenance, SafetyNumber, State as KeysState, Status as KeysStatus,
+};
 #[cfg(feature = "encryption")]
 pub use skein_keys::{DeviceId, RecoveryKey};
 pub use tables::{

@@ -57,7 +57,9 @@ pub struct Record {
 impl Record {
     /// Returns the text of a text message, or the new text if this record is an edit of a text message.
     pub fn text(&self) -> Option<&str> {
-        (self.content_kind() == RecordKind::TEXT && !self.removed).then(|| std::str::from_utf8(&self.content).ok()).flatten()
+        (self.content_kind() == RecordKind::TEXT && !self.removed)
+            .then(|| std::str::from_utf8(&self.content).ok())
+            .flatten()
     }
 
     /// Builds the record for a message that this device sent.

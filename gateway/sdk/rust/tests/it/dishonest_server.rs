@@ -53,7 +53,8 @@ async fn a_device_that_the_server_puts_in_place_of_a_peers_is_reported_and_gets_
     bob.stop().await;
     let package = RecoveryKey::generate().enroll(alices_id, 1).unwrap().package().unwrap();
     let swap = move |list: &mut proto::KeysList| {
-        let found = list.devices.iter_mut().filter(|device| skein_client::store::DeviceId::of(&device.credential) == genuine);
+        let found =
+            list.devices.iter_mut().filter(|device| skein_client::store::DeviceId::of(&device.credential) == genuine);
         found.for_each(|device| device.key_package = package.clone().into());
     };
     let liar = Liar::start(&server, move |frame| change(frame, Operation::GetKeys, &swap)).await;
@@ -75,9 +76,12 @@ async fn a_reader_whom_the_server_adds_in_secret_is_reported() {
     let server = Server::start().await;
     let (alice, carol) = (enrolled(&server, "alice").await.0, enrolled(&server, "carol").await.0.user());
     alice.stop().await;
-    let hide = |record: &mut proto::Record| record.membership.iter_mut().for_each(|change| change.joined.truncate(usize::from(record.seq_id == 1)));
+    let hide = |record: &mut proto::Record| {
+        record.membership.iter_mut().for_each(|change| change.joined.truncate(usize::from(record.seq_id == 1)))
+    };
     let liar = Liar::start(&server, move |frame| change_records(frame, &hide)).await;
-    let (mut alice, owner) = (server.start_device_through(&liar.address, "alice", "alice").await, server.connect("alice").await);
+    let (mut alice, owner) =
+        (server.start_device_through(&liar.address, "alice", "alice").await, server.connect("alice").await);
     let group = owner.create_group("notes", &[], new_id()).await.unwrap().conversation;
     alice.client.keys().encrypt(group).await.unwrap();
     alice.say(group, "alone").await;
@@ -98,7 +102,9 @@ async fn a_server_that_says_that_encryption_is_off_gets_no_plaintext() {
     let deny = |frame: &mut Frame| {
         let turn_off = |rows: &mut Vec<proto::Conversation>| rows.iter_mut().for_each(|row| row.encrypted_from = 0);
         change(frame, Operation::Attached, &|push: &mut proto::Attached| turn_off(&mut push.conversations));
-        change(frame, Operation::ListConversations, &|page: &mut proto::ConversationList| turn_off(&mut page.conversations));
+        change(frame, Operation::ListConversations, &|page: &mut proto::ConversationList| {
+            turn_off(&mut page.conversations)
+        });
         change(frame, Operation::GetRoster, &|roster: &mut proto::Roster| roster.encrypted_from = 0);
     };
     let liar = Liar::start(&server, deny).await;
@@ -142,7 +148,11 @@ impl Liar {
     }
 }
 
-async fn relay(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin, pass: impl Fn(&mut Frame)) -> std::io::Result<()> {
+async fn relay(
+    mut from: impl AsyncRead + Unpin,
+    mut to: impl AsyncWrite + Unpin,
+    pass: impl Fn(&mut Frame),
+) -> std::io::Result<()> {
     let (mut input, mut output) = (BytesMut::new(), BytesMut::new());
     while from.read_buf(&mut input).await? > 0 {
         while let Some(mut frame) = frame::decode(&mut input, frame::SERVER_FRAME_BYTES_MAX).unwrap() {

@@ -24,7 +24,8 @@ async fn edits_threads_files_search_recalls_and_reports_work_and_plaintext_is_re
     alice.wait_until(|store| store.thread_summary(chat, root).unwrap().is_some()).await;
     let reply = alice.store.thread(chat, root, Page::Newest, 1).unwrap().remove(0);
     assert_eq!((reply.kind, &reply.content[..]), (RecordKind::FILE, &b"pilchard"[..]));
-    let (attachment, copy) = (alice.client.attachments(&reply).await.unwrap().remove(0), server.write_file("copy", b""));
+    let (attachment, copy) =
+        (alice.client.attachments(&reply).await.unwrap().remove(0), server.write_file("copy", b""));
     alice.client.download(attachment.media, Some(chat), &copy, |_| {}).await.unwrap();
     assert_eq!((attachment.about.name.as_str(), &std::fs::read(&copy).unwrap()[..]), ("herring.txt", &b"mackerel"[..]));
     assert_eq!(bob.search("sardine"), ["sardine"]);

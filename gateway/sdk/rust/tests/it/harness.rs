@@ -227,4 +227,5 @@ pub async fn post_messages(connection: &Connection, messages: &[Outgoing]) -> Se
 }
 
 /// Turns a store into one of version 8.
-pub const UNDO_VERSION_9: &str = "DROP TABLE keys; DROP TABLE encrypted; DROP INDEX waiting_messages; ALTER TABLE messages DROP COLUMN is_waiting;";
+pub const UNDO_VERSION_9: &str =
+    "DROP TABLE keys; DROP TABLE encrypted; DROP INDEX waiting_messages; ALTER TABLE messages DROP COLUMN is_waiting;";

@@ -357,7 +357,13 @@ pub const TABLE: &[Refusals] = &[
     ),
     ("keys.account", &[("boss", "{}", Code::NoSuchUser)]),
     ("keys.enroll", &[("ada", "{}", Code::BadField), ("boss", "{}", Code::NoSuchUser)]),
-    ("keys.bind", &[("ada", r#"{"enrolled": "$nothing"}"#, Code::StaleKey), ("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser)]),
+    (
+        "keys.bind",
+        &[
+            ("ada", r#"{"enrolled": "$nothing"}"#, Code::StaleKey),
+            ("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser),
+        ],
+    ),
     ("keys.remove", &[("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser)]),
     ("keys.get", &[("ada", r#"{"users": $too_many_users}"#, Code::TooMany)]),
     (
@@ -370,7 +376,10 @@ pub const TABLE: &[Refusals] = &[
     ),
     ("keys.upload", &[("ada", r#"{"conversation": "$group", "piece": 200}"#, Code::TooLong)]),
     ("keys.commit", &[("ada", r#"{"conversation": "$group"}"#, Code::BadField)]),
-    ("keys.ask", &[("ada", r#"{"conversation": "$group", "key": "$nothing", "excluded": $too_many_members}"#, Code::TooMany)]),
+    (
+        "keys.ask",
+        &[("ada", r#"{"conversation": "$group", "key": "$nothing", "excluded": $too_many_members}"#, Code::TooMany)],
+    ),
     ("keys.share", &[("ada", r#"{"conversation": "$group", "data": {"pieces": 99}}"#, Code::TooLong)]),
     ("keys.log", &[]),
     ("keys.read", &[]),

@@ -34,7 +34,8 @@ impl ShardState {
                 self.add_entry(command, (header, *changes), *commit_bytes, data)?
             }
             KeysChange::Ask { device, key, excluded } => {
-                let ask = KeyLogItemKind::Ask { device: *device, key: *key, excluded: excluded.clone(), is_answered: false };
+                let ask =
+                    KeyLogItemKind::Ask { device: *device, key: *key, excluded: excluded.clone(), is_answered: false };
                 self.keys_of_member(command)?;
                 self.add_item(command, ask, &ItemData::default())?
             }
@@ -54,7 +55,8 @@ impl ShardState {
         if row.encryption().is_some() {
             return Ok(false);
         }
-        let is_shown = row.settings.as_ref().is_some_and(|it| it.shows_history || it.room.watching() != Watching::Nobody);
+        let is_shown =
+            row.settings.as_ref().is_some_and(|it| it.shows_history || it.room.watching() != Watching::Nobody);
         if is_shown || self.own.streams.list().iter().any(|stream| stream.conversation == conversation) {
             return Err(Refusal::CannotEncrypt);
         }
@@ -113,7 +115,8 @@ impl ShardState {
         self.keys_of_member(command)?;
         let member = self.member(command.conversation, command.author).filter(|member| member.is_active());
         member.ok_or(Refusal::NotMember)?;
-        let mut asked = self.tables.key_logs.get(&place).and_then(KeyLogRow::as_item).ok_or(Refusal::NoSuchRecord)?.clone();
+        let mut asked =
+            self.tables.key_logs.get(&place).and_then(KeyLogRow::as_item).ok_or(Refusal::NoSuchRecord)?.clone();
         let KeyLogItemKind::Ask { device, key, excluded, is_answered } = &mut asked.kind else {
             return Err(Refusal::NoSuchRecord);
         };
@@ -148,16 +151,18 @@ impl ShardState {
             return Err(Refusal::Malformed);
         }
         let (conversation, number) = (command.conversation, KeyLogRow::UPLOADS | command.author.0);
-        let uploaded = (1..=data.uploaded).map(|piece| match self.tables.key_logs.get(&(conversation, number, piece)) {
-            Some(KeyLogRow::Piece { upload, bytes }) if *upload == data.upload => Ok(bytes.clone()),
-            _ => Err(Refusal::StaleKey),
-        });
+        let uploaded =
+            (1..=data.uploaded).map(|piece| match self.tables.key_logs.get(&(conversation, number, piece)) {
+                Some(KeyLogRow::Piece { upload, bytes }) if *upload == data.upload => Ok(bytes.clone()),
+                _ => Err(Refusal::StaleKey),
+            });
         uploaded.chain((!data.last.is_empty()).then(|| Ok(data.last.clone()))).collect()
     }
 
     fn trim_key_log(&mut self, conversation: ConversationId, after: u64, pieces: &[u8]) -> bool {
         let upto = after.saturating_add(pieces.len() as u64);
-        let Some(keys) = self.encryption_mut(conversation).filter(|keys| keys.trimmed == after && upto < keys.last_item)
+        let Some(keys) =
+            self.encryption_mut(conversation).filter(|keys| keys.trimmed == after && upto < keys.last_item)
         else {
             return false;
         };

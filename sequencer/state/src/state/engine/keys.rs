@@ -8,11 +8,13 @@ use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use skein_model::ThreadedExtras;
 
 use super::member_index::direct_conversation_users;
-use crate::row::{AuditLog, Key, KeyLogRow, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage};
+use crate::row::{
+    AuditLog, Key, KeyLogRow, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage,
+};
 use crate::state::claimed;
 use crate::{
-    BackendStep, ChangeKeys, Command, DeviceStep, Effect, ItemData, KeysChange, Follow, GroupEdited, Import, MediaStep, ModerationStep, People, PersonalChange,
-    PlainContent, PlainRecord, PlainStep, Redaction,
+    BackendStep, ChangeKeys, Command, DeviceStep, Effect, Follow, GroupEdited, Import, ItemData, KeysChange, MediaStep,
+    ModerationStep, People, PersonalChange, PlainContent, PlainRecord, PlainStep, Redaction,
 };
 
 /// Calls `touch` with the key of every state row that applying `command` may read or change.
@@ -219,7 +221,8 @@ fn keys_of_device_step(step: &DeviceStep, touch: &mut impl FnMut(Key)) {
 /// A new item's rows are not listed: their number follows from the state, and they are written without being read.
 fn keys_of_key_change(command: &ChangeKeys, touch: &mut impl FnMut(Key)) {
     let ChangeKeys { conversation, author, .. } = *command;
-    let uploaded = |data: &ItemData| (1..=data.uploaded).map(|piece| KeyLogRow::upload_key(conversation, author, piece));
+    let uploaded =
+        |data: &ItemData| (1..=data.uploaded).map(|piece| KeyLogRow::upload_key(conversation, author, piece));
     touch(Key::Conversation(conversation));
     touch(Key::Member(conversation, author));
     match &command.change {

@@ -64,9 +64,12 @@ fn the_digest_keeps_its_value_wherever_the_rows_are() {
 
 #[test]
 fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
-    let rows = delta(&full_state())
-        .into_iter()
-        .filter(|(key, _)| !matches!(Key::decode(key), Ok(Key::Requests(..) | Key::Thread(..) | Key::Watcher(..) | Key::Identity(..) | Key::KeyLog(..))));
+    let rows = delta(&full_state()).into_iter().filter(|(key, _)| {
+        !matches!(
+            Key::decode(key),
+            Ok(Key::Requests(..) | Key::Thread(..) | Key::Watcher(..) | Key::Identity(..) | Key::KeyLog(..))
+        )
+    });
     assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
 }
 
@@ -176,7 +179,8 @@ fn add_encryption_rows(state: &mut ShardState) {
     use skein_key_formats::{Credential, Header};
     let credential = Credential::decode_stored(&[1; Credential::BYTES]).unwrap();
     let keys = DeviceKeys { credential, package: "package".into() };
-    let (identities, devices) = (vec![credential.identity], vec![EnrolledDevice { keys, enrolled: NOW, session: 5, bound: NOW }]);
+    let (identities, devices) =
+        (vec![credential.identity], vec![EnrolledDevice { keys, enrolled: NOW, session: 5, bound: NOW }]);
     state.tables.identities.insert(ANN, IdentityRow { identities, last_serial: 2, devices, watchers: vec![GROUP] });
     let (device, header) = (credential.id(), Header::new(GROUP, None, [2; 32]));
     let kinds = [

@@ -22,9 +22,10 @@ use smallvec::SmallVec;
 use super::member_index::direct_conversation_users;
 use super::tables::TableRow;
 use crate::row::{
-    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, EnrolledDevice, ExternalIdRow, IdentityRow, InboxRow, Key, KeyLogRow, MediaPage,
-    MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow, ReactorsRow, RelationRow, ReportKey,
-    ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, ThreadRow, UploadsRow, UserRow, UserShardsRow,
+    Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, EnrolledDevice, ExternalIdRow, IdentityRow,
+    InboxRow, Key, KeyLogRow, MediaPage, MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow,
+    ReactorsRow, RelationRow, ReportKey, ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, ThreadRow, UploadsRow,
+    UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;

@@ -15,8 +15,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::signals::signals_for_change;
 use crate::row::{
-    ConversationRow, Encryption, GroupExtra, GroupRow, GroupSettings, Interval, MemberRow, MembershipBody, MessageKey, Role,
-    is_valid_user_id,
+    ConversationRow, Encryption, GroupExtra, GroupRow, GroupSettings, Interval, MemberRow, MembershipBody, MessageKey,
+    Role, is_valid_user_id,
 };
 use crate::state::{MEMBERS_MAX, ShardState};
 use crate::{Applied, GroupChange, Level, Outcome, Refusal, Stored};

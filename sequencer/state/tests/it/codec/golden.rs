@@ -564,7 +564,10 @@ fn device_cases() -> Vec<GoldenCase> {
     use skein_key_formats::{Credential as DeviceCredential, DeviceId};
     use skein_state::DeviceStep;
     let (user, session, device, bytes) = (ANN, Credential::Session(2), DeviceId([3; 16]), [1u8; 141]);
-    let keys = skein_state::state::DeviceKeys { credential: DeviceCredential::decode_stored(&bytes).unwrap(), package: "p".into() };
+    let keys = skein_state::state::DeviceKeys {
+        credential: DeviceCredential::decode_stored(&bytes).unwrap(),
+        package: "p".into(),
+    };
     let enroll = DeviceStep::Enroll { user, session, device: keys.clone(), recovery: Some(keys), replaces: true };
     let steps = [
         (enroll, 100, le![102u64, 0u8, 2u64, bytes, "p", true, bytes, "p", true]),
@@ -589,7 +592,9 @@ fn key_cases() -> Vec<GoldenCase> {
         (KeysChange::Share { ask: 1, data }, le![5u8, 1u64, 4u64, 5u8, "end"]),
         (KeysChange::Trim { after: 1, pieces: vec![2] }, le![6u8, 1u64, 1u32, 2u8]),
     ];
-    let command = |change| Command::ChangeKeys(Box::new(ChangeKeys { conversation: CHAT, author: ANN, request: REQUEST, change }));
+    let command = |change| {
+        Command::ChangeKeys(Box::new(ChangeKeys { conversation: CHAT, author: ANN, request: REQUEST, change }))
+    };
     changes.map(|(change, fields)| (command(change), 104, le![101u128, 102u64, 104u128, fields])).into()
 }
 

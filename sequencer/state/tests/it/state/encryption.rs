@@ -15,9 +15,17 @@ fn only_an_admin_of_a_small_and_closed_group_can_encrypt_it() {
     assert_eq!(change_keys(&mut log, large, 1, KeysChange::Encrypt), refused(Refusal::LimitReached));
     let settings = [
         (GroupEdited::Set(Box::default()), 2, Refusal::NotAllowed),
-        (GroupEdited::Set(Box::new(GroupSet { admins_post: Some(true), ..GroupSet::default() })), 2, Refusal::AdminsPost),
+        (
+            GroupEdited::Set(Box::new(GroupSet { admins_post: Some(true), ..GroupSet::default() })),
+            2,
+            Refusal::AdminsPost,
+        ),
         (GroupEdited::Muted { user: UserId(2), until: TimeMs(1 << 50) }, 2, Refusal::Muted),
-        (GroupEdited::Set(Box::new(GroupSet { shows_history: Some(true), ..GroupSet::default() })), 1, Refusal::CannotEncrypt),
+        (
+            GroupEdited::Set(Box::new(GroupSet { shows_history: Some(true), ..GroupSet::default() })),
+            1,
+            Refusal::CannotEncrypt,
+        ),
     ];
     for (number, (setting, author, refusal)) in (2..).zip(settings) {
         let group = log.group(number, &[2]);
@@ -34,7 +42,10 @@ fn a_commit_follows_only_a_change_and_neither_a_restore_nor_the_departure_of_an_
     change_keys(&mut log, group, 1, KeysChange::Encrypt);
     let kick = |log: &mut Log, user| log.stored(change(group, 1, &[], &[user], id_at(START_MS, 100 + user)));
     let (stale, commit, restart) = (refused(Refusal::StaleKey), false, true);
-    assert_eq!([commit, restart, commit].map(|kind| add_entry(&mut log, group, 1, kind)), [stale.clone(), Outcome::Done, stale.clone()]);
+    assert_eq!(
+        [commit, restart, commit].map(|kind| add_entry(&mut log, group, 1, kind)),
+        [stale.clone(), Outcome::Done, stale.clone()]
+    );
     kick(&mut log, 4);
     assert_eq!(add_entry(&mut log, group, 3, commit), Outcome::Done);
     kick(&mut log, 3);
@@ -54,7 +65,12 @@ fn add_entry(log: &mut Log, group: ConversationId, author: u64, is_restart: bool
     let keys = keys_of(log, group);
     let mut header = Header::new(group, keys.newest, [0; 32]);
     header.is_restart = is_restart;
-    change_keys(log, group, author, KeysChange::Commit { header, changes: keys.changes, commit_bytes: 0, data: ItemData::default() })
+    change_keys(
+        log,
+        group,
+        author,
+        KeysChange::Commit { header, changes: keys.changes, commit_bytes: 0, data: ItemData::default() },
+    )
 }
 
 fn change_keys(log: &mut Log, conversation: ConversationId, author: u64, change: KeysChange) -> Outcome {

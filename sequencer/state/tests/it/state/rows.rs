@@ -78,7 +78,8 @@ fn any_key() -> impl Strategy<Value = Key> {
         (any_conversation_id(), any_id(), any::<u32>()).prop_map(|(id, root, page)| Key::Thread(id, SeqId(root), page)),
         (any_conversation_id(), any_user_id()).prop_map(|(group, user)| Key::Watcher(group, user)),
         any_user_id().prop_map(Key::Identity),
-        (any_conversation_id(), any::<u64>(), any::<u8>()).prop_map(|(id, number, piece)| Key::KeyLog(id, number, piece)),
+        (any_conversation_id(), any::<u64>(), any::<u8>())
+            .prop_map(|(id, number, piece)| Key::KeyLog(id, number, piece)),
         any_conversation_id().prop_map(Key::Lifetimes),
         any_redacted().prop_map(|note| Key::Redacted(Box::new(note))),
     ]
@@ -149,7 +150,14 @@ fn any_optional_conversation_state() -> impl Strategy<Value = Upkeep> {
                     let (key, user) = (skein_key_formats::KeyId([from as u8; 16]), UserId(number));
                     let (valid, authors) = (vec![(key, user)], vec![user]);
                     let (from, newest) = (SeqId(from), Some(key));
-                    Box::new(skein_state::state::Encryption { from, last_item: number, newest, valid, authors, ..Default::default() })
+                    Box::new(skein_state::state::Encryption {
+                        from,
+                        last_item: number,
+                        newest,
+                        valid,
+                        authors,
+                        ..Default::default()
+                    })
                 }),
                 call: changed.filter(|[first, _]| first % 3 == 0).map(|[seq, time]| {
                     let (connection, heard_at) = (logstore::id::ConnectionId(time), TimeMs(time));

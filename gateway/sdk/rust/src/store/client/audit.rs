@@ -63,7 +63,8 @@ impl Worker {
         for _ in 0..PROBE_ATTEMPTS_MAX {
             let (skipped, known) = (unreadable.clone(), unreadable.len());
             for position in self.shared.with_store(move |store| store.probes_of(user, &skipped)).await? {
-                let Some(page) = HistoryReader::new(&self.shared).read_one(connection, position).await?.into_page() else {
+                let Some(page) = HistoryReader::new(&self.shared).read_one(connection, position).await?.into_page()
+                else {
                     unreadable.push(position.0);
                     continue;
                 };

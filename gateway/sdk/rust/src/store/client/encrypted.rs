@@ -22,13 +22,23 @@ pub(super) enum Source {
 impl Client {
     /// Edits one of the user's messages, and returns the edit record. Unlike [`Connection::edit`], it works in an encrypted
     /// conversation too. Needs a connection.
-    pub async fn edit(&self, message: (ConversationId, SeqId), content: Bytes, extras: Extras) -> Result<SeqId, StoreError> {
+    pub async fn edit(
+        &self,
+        message: (ConversationId, SeqId),
+        content: Bytes,
+        extras: Extras,
+    ) -> Result<SeqId, StoreError> {
         let request = self.shared.with_store(Store::clock).await?.id();
         self.shared.edit(&self.connection()?, message, (request, content, extras), false).await
     }
 
     /// Like [`Client::edit`], but an empty `extra` removes the message's.
-    pub async fn edit_replacing_extra(&self, message: (ConversationId, SeqId), content: Bytes, extras: Extras) -> Result<SeqId, StoreError> {
+    pub async fn edit_replacing_extra(
+        &self,
+        message: (ConversationId, SeqId),
+        content: Bytes,
+        extras: Extras,
+    ) -> Result<SeqId, StoreError> {
         let request = self.shared.with_store(Store::clock).await?.id();
         self.shared.edit(&self.connection()?, message, (request, content, extras), true).await
     }
@@ -41,7 +51,8 @@ impl Client {
         reason: ReportReason,
         text: &str,
     ) -> Result<bool, StoreError> {
-        let signed = if self.shared.is_encrypted(message.0) { self.shared.signed_message(message).await? } else { Vec::new() };
+        let signed =
+            if self.shared.is_encrypted(message.0) { self.shared.signed_message(message).await? } else { Vec::new() };
         Ok(self.connection()?.report_signed_message(message, reason, text, signed).await?)
     }
 }
@@ -77,22 +88,33 @@ impl SharedClientState {
         replaces_extra: bool,
     ) -> Result<SeqId, StoreError> {
         match () {
-            () if self.is_encrypted(message.0) => self.edit_encrypted(message, (request, content, extras), replaces_extra).await,
+            () if self.is_encrypted(message.0) => {
+                self.edit_encrypted(message, (request, content, extras), replaces_extra).await
+            }
             () if replaces_extra => Ok(connection.edit_replacing_extra(message, request, content, extras).await?),
             () => Ok(connection.edit(message, request, content, extras).await?),
         }
     }
 
     /// Reads a page of history, and opens its records.
-    pub(super) async fn read_history(&self, connection: &Connection, query: HistoryQuery) -> Result<ThreadedPage, StoreError> {
+    pub(super) async fn read_history(
+        &self,
+        connection: &Connection,
+        query: HistoryQuery,
+    ) -> Result<ThreadedPage, StoreError> {
         let mut page = connection.history_with_threads(query).await?;
         self.open_records(page.records.iter_mut().collect(), &page.roots, Source::History).await?;
         Ok(page)
     }
 
     /// Opens the records among a session's events.
-    pub(super) async fn open_events(&self, mut events: Vec<Event>, roots: &ThreadRoots) -> Result<Vec<Event>, StoreError> {
-        let records = events.iter_mut().filter_map(|event| if let Event::Record(record) = event { Some(record) } else { None });
+    pub(super) async fn open_events(
+        &self,
+        mut events: Vec<Event>,
+        roots: &ThreadRoots,
+    ) -> Result<Vec<Event>, StoreError> {
+        let records =
+            events.iter_mut().filter_map(|event| if let Event::Record(record) = event { Some(record) } else { None });
         self.open_records(records.collect(), roots, Source::Session).await?;
         Ok(events)
     }
@@ -104,7 +126,9 @@ impl SharedClientState {
         source: Source,
     ) -> Result<(), StoreError> {
         let mut marks = BTreeMap::new();
-        for record in records.iter().filter(|record| matches!(record.content_kind(), RecordKind::ENCRYPTED | RecordKind::KEYS)) {
+        for record in
+            records.iter().filter(|record| matches!(record.content_kind(), RecordKind::ENCRYPTED | RecordKind::KEYS))
+        {
             let from = marks.entry(record.conversation).or_insert(record.seq_id);
             *from = record.seq_id.min(*from);
         }

@@ -57,12 +57,18 @@ impl Client {
         }
         let connection = self.connection()?;
         let ids: Vec<MediaId> = message.extras.media.iter().copied().map(MediaId).collect();
-        let requests: Vec<_> = ids.iter().map(|&media| self.describe(&connection, media, message.conversation)).collect();
+        let requests: Vec<_> =
+            ids.iter().map(|&media| self.describe(&connection, media, message.conversation)).collect();
         let files = try_join_all(requests).await?;
         Ok(pair_thumbnails(ids.into_iter().zip(files)))
     }
 
-    async fn describe(&self, connection: &Connection, media: MediaId, by: ConversationId) -> Result<MediaAbout, StoreError> {
+    async fn describe(
+        &self,
+        connection: &Connection,
+        media: MediaId,
+        by: ConversationId,
+    ) -> Result<MediaAbout, StoreError> {
         self.shared.describe_file(media, &connection.get_media(media, Some(by)).await?).await
     }
 

@@ -38,7 +38,11 @@ impl HistoryReader {
     pub(super) async fn read(&mut self, connection: &Connection, query: HistoryQuery) -> Result<Answer, Error> {
         let answer = match self.client.read_history(connection, query).await {
             Ok(page) => Answer::Page(page),
-            Err(StoreError::Client(error)) if matches!(error.code(), Some(Code::NoSuchConversation | Code::NotMember)) => Answer::Invisible,
+            Err(StoreError::Client(error))
+                if matches!(error.code(), Some(Code::NoSuchConversation | Code::NotMember)) =>
+            {
+                Answer::Invisible
+            }
             Err(StoreError::Client(error)) if error.is_connection_lost() => return Err(error),
             Err(_) => {
                 self.postpone(query.conversation);

@@ -25,9 +25,13 @@ pub(super) type ReadyMessage = (QueueId, (Outgoing, SeqId));
 
 impl Worker {
     /// The length of the send queue bounds the channel and the lanes.
-    pub(super) async fn run_lanes(&self, mut ready: mpsc::UnboundedReceiver<Vec<ReadyMessage>>) -> Result<(), StoreError> {
+    pub(super) async fn run_lanes(
+        &self,
+        mut ready: mpsc::UnboundedReceiver<Vec<ReadyMessage>>,
+    ) -> Result<(), StoreError> {
         // The messages that wait behind each running lane's.
-        let (mut waiting, mut running) = (BTreeMap::<ConversationId, Vec<ReadyMessage>>::new(), FuturesUnordered::new());
+        let (mut waiting, mut running) =
+            (BTreeMap::<ConversationId, Vec<ReadyMessage>>::new(), FuturesUnordered::new());
         loop {
             let mut free = Vec::new();
             tokio::select! {
@@ -48,19 +52,26 @@ impl Worker {
         }
     }
 
-    async fn run_lane(&self, conversation: ConversationId, mut left: Vec<ReadyMessage>) -> Result<ConversationId, StoreError> {
+    async fn run_lane(
+        &self,
+        conversation: ConversationId,
+        mut left: Vec<ReadyMessage>,
+    ) -> Result<ConversationId, StoreError> {
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         while !left.is_empty() {
             let batch = Vec::from_iter(left.iter().take(BATCH_MESSAGES_MAX).map(|(_, message)| message.clone()));
             let (outcomes, wait) = match self.send_batch(conversation, batch).await {
                 Ok(outcomes) => (outcomes, Duration::ZERO),
-                Err(StoreError::Client(Error::Refused(refusal))) if is_temporary(&refusal.clone().into()) => (Vec::new(), refusal.retry_after),
+                Err(StoreError::Client(Error::Refused(refusal))) if is_temporary(&refusal.clone().into()) => {
+                    (Vec::new(), refusal.retry_after)
+                }
                 Err(StoreError::Client(Error::Refused(refusal))) => (vec![Err(refusal)], Duration::ZERO),
                 Err(StoreError::Client(_)) => (Vec::new(), Duration::ZERO),
                 Err(error) => return Err(error),
             };
             let answered = left.iter().map(|(id, _)| *id).zip(outcomes);
-            let is_stale = |outcome: &SendOutcome| outcome.as_ref().is_err_and(|refusal| refusal.code() == Some(Code::StaleKey));
+            let is_stale =
+                |outcome: &SendOutcome| outcome.as_ref().is_err_and(|refusal| refusal.code() == Some(Code::StaleKey));
             let settled = Vec::from_iter(answered.filter(|(_, outcome)| !is_stale(outcome)));
             if settled.is_empty() {
                 let mut link = self.shared.link.subscribe();
@@ -75,7 +86,11 @@ impl Worker {
     }
 
     /// Returns the outcomes of the first of these messages. A refusal is about the first one.
-    async fn send_batch(&self, conversation: ConversationId, batch: Vec<(Outgoing, SeqId)>) -> Result<Vec<SendOutcome>, StoreError> {
+    async fn send_batch(
+        &self,
+        conversation: ConversationId,
+        batch: Vec<(Outgoing, SeqId)>,
+    ) -> Result<Vec<SendOutcome>, StoreError> {
         let link = self.shared.wait_for_link().await;
         if self.shared.ask_if_encrypted(conversation).await? {
             return self.shared.send_encrypted(&link, &batch).await;

@@ -68,8 +68,15 @@ impl Worker {
         }
     }
 
-    async fn open_events(&self, events: Vec<Event>, roots: &ThreadRoots, sender: &SessionSender) -> Result<Vec<Event>, StoreError> {
-        if let Some((connection, _)) = sender.current_connection().filter(|_| events.iter().any(|event| matches!(event, Event::Row(_)))) {
+    async fn open_events(
+        &self,
+        events: Vec<Event>,
+        roots: &ThreadRoots,
+        sender: &SessionSender,
+    ) -> Result<Vec<Event>, StoreError> {
+        if let Some((connection, _)) =
+            sender.current_connection().filter(|_| events.iter().any(|event| matches!(event, Event::Row(_))))
+        {
             self.shared.take_encrypted_rows(&connection).await?;
         }
         self.shared.open_events(events, roots).await
@@ -143,7 +150,11 @@ fn split_after_each_greeting(mut events: Vec<Event>) -> Vec<Vec<Event>> {
 }
 
 /// Goes on taking the session's events during `work`, which may wait for a reply that comes behind them.
-async fn while_reading<T>(work: impl Future<Output = T>, session: &mut Session, taken: &mut VecDeque<TakenEvents>) -> T {
+async fn while_reading<T>(
+    work: impl Future<Output = T>,
+    session: &mut Session,
+    taken: &mut VecDeque<TakenEvents>,
+) -> T {
     tokio::pin!(work);
     loop {
         let has_room = taken.len() < READ_AHEAD_MAX && taken.back().is_none_or(Result::is_ok);

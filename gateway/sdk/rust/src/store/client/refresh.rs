@@ -32,7 +32,8 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(600);
 
 impl Worker {
     pub(super) async fn refresh_when_woken(&self) -> Result<Infallible, StoreError> {
-        let (mut history, mut writers_due, mut idle) = (HistoryReader::new(&self.shared), Instant::now(), IDLE_INTERVAL);
+        let (mut history, mut writers_due, mut idle) =
+            (HistoryReader::new(&self.shared), Instant::now(), IDLE_INTERVAL);
         loop {
             let due = history.next_due().into_iter().fold(Instant::now() + idle, Instant::min);
             let is_woken = timeout_at(due, self.shared.wake_refresh.notified()).await.is_ok();

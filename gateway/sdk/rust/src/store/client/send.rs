@@ -25,13 +25,22 @@ impl Worker {
         let (submitted, unsettled) = mpsc::channel(WAITING_TICKETS_MAX);
         let outcomes = self.record_and_report_send_outcomes(unsettled);
         let (to_lanes, for_lanes) = mpsc::unbounded_channel();
-        tokio::try_join!(self.submit_messages(submitted, to_lanes), outcomes, self.run_lanes(for_lanes), self.submit_edits())?;
+        tokio::try_join!(
+            self.submit_messages(submitted, to_lanes),
+            outcomes,
+            self.run_lanes(for_lanes),
+            self.submit_edits()
+        )?;
         // The session has ended. The receiving loop stores its last events and reports the reason.
         std::future::pending().await
     }
 
     /// Submits each queued message once it is ready, until the session ends.
-    async fn submit_messages(&self, submitted: mpsc::Sender<(QueueId, Ticket)>, lanes: mpsc::UnboundedSender<Vec<ReadyMessage>>) -> Result<(), StoreError> {
+    async fn submit_messages(
+        &self,
+        submitted: mpsc::Sender<(QueueId, Ticket)>,
+        lanes: mpsc::UnboundedSender<Vec<ReadyMessage>>,
+    ) -> Result<(), StoreError> {
         let mut in_session = BTreeSet::new();
         loop {
             let SessionConnection { sender, connection } = self.shared.wait_for_link().await;
@@ -47,7 +56,8 @@ impl Worker {
             in_session.extend(batch.iter().map(|(id, _)| *id));
             self.shared.take_encrypted_rows(&connection).await?;
             let any_may_be = self.shared.may_have_encrypted().await?;
-            let needs_lane = |(_, (message, _)): &ReadyMessage| any_may_be || self.shared.is_encrypted(message.conversation);
+            let needs_lane =
+                |(_, (message, _)): &ReadyMessage| any_may_be || self.shared.is_encrypted(message.conversation);
             let (for_lanes, plain): (Vec<_>, Vec<_>) = batch.into_iter().partition(needs_lane);
             // The lanes outlast this loop.
             let _ = lanes.send(for_lanes);
@@ -101,7 +111,10 @@ impl Worker {
         }
     }
 
-    pub(super) async fn save_and_report_outcomes(&self, outcomes: Vec<(QueueId, SendOutcome)>) -> Result<(), StoreError> {
+    pub(super) async fn save_and_report_outcomes(
+        &self,
+        outcomes: Vec<(QueueId, SendOutcome)>,
+    ) -> Result<(), StoreError> {
         let saved = self.shared.with_store(move |store| store.save_outcomes(&outcomes).map(|()| outcomes)).await?;
         // The submitting loop then forgets these messages, and so can submit them again after a restore.
         self.shared.wake_send.notify_one();

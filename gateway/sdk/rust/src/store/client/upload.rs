@@ -165,7 +165,10 @@ impl Worker {
 
     async fn report_progress(&self, upload: &PendingUpload, position: u64) {
         // An encrypted file is a little longer.
-        let progress = TransferProgress { transferred: upload.bytes_before + position.min(upload.about.size), total: upload.bytes_total };
+        let progress = TransferProgress {
+            transferred: upload.bytes_before + position.min(upload.about.size),
+            total: upload.bytes_total,
+        };
         self.report(Update::Uploading { id: upload.message, progress }).await;
     }
 }

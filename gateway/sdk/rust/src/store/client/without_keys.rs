@@ -42,15 +42,29 @@ impl SharedClientState {
         Ok(self.is_encrypted(conversation))
     }
 
-    pub(super) async fn open_encrypted(&self, _: Vec<&mut Record>, _: &ThreadRoots, _: Source) -> Result<(), StoreError> {
+    pub(super) async fn open_encrypted(
+        &self,
+        _: Vec<&mut Record>,
+        _: &ThreadRoots,
+        _: Source,
+    ) -> Result<(), StoreError> {
         Ok(())
     }
 
-    pub(super) async fn send_encrypted(&self, _: &SessionConnection, _: &[(Outgoing, SeqId)]) -> Result<Vec<SendOutcome>, StoreError> {
+    pub(super) async fn send_encrypted(
+        &self,
+        _: &SessionConnection,
+        _: &[(Outgoing, SeqId)],
+    ) -> Result<Vec<SendOutcome>, StoreError> {
         Err(unsupported())
     }
 
-    pub(super) async fn edit_encrypted(&self, _: (ConversationId, SeqId), _: (ClientMsgId, Bytes, Extras), _: bool) -> Result<SeqId, StoreError> {
+    pub(super) async fn edit_encrypted(
+        &self,
+        _: (ConversationId, SeqId),
+        _: (ClientMsgId, Bytes, Extras),
+        _: bool,
+    ) -> Result<SeqId, StoreError> {
         Err(unsupported())
     }
 
@@ -58,7 +72,12 @@ impl SharedClientState {
         Ok(Vec::new())
     }
 
-    pub(super) async fn encrypt_upload(&self, _: ClientMsgId, _: &Path, _: &MediaAbout) -> Result<(MediaAbout, Vec<u8>, Vec<u8>), StoreError> {
+    pub(super) async fn encrypt_upload(
+        &self,
+        _: ClientMsgId,
+        _: &Path,
+        _: &MediaAbout,
+    ) -> Result<(MediaAbout, Vec<u8>, Vec<u8>), StoreError> {
         Err(unsupported())
     }
 

@@ -17,11 +17,15 @@ impl Store {
     }
 
     pub(in crate::store) fn encrypted_conversations(&self) -> Result<BTreeMap<ConversationId, SeqId>, StoreError> {
-        let rows = self.read(|tables| tables.query_all("SELECT id, from_seq_id FROM encrypted", [], decode_position))?;
+        let rows =
+            self.read(|tables| tables.query_all("SELECT id, from_seq_id FROM encrypted", [], decode_position))?;
         Ok(BTreeMap::from_iter(rows))
     }
 
-    pub(in crate::store) fn mark_encrypted(&self, conversations: &BTreeMap<ConversationId, SeqId>) -> Result<(), StoreError> {
+    pub(in crate::store) fn mark_encrypted(
+        &self,
+        conversations: &BTreeMap<ConversationId, SeqId>,
+    ) -> Result<(), StoreError> {
         let sql = "INSERT INTO encrypted VALUES (?1, ?2) ON CONFLICT DO UPDATE SET from_seq_id = min(from_seq_id, ?2)";
         self.write(|tables| {
             for (conversation, from) in conversations {

@@ -41,7 +41,9 @@ impl Store {
     /// Lists the messages that wait for their keys, from the one after `after`.
     pub(in crate::store) fn waiting_messages(&self, after: i64, limit: u32) -> Result<Vec<WaitingMessage>, StoreError> {
         let sql = "SELECT wire, id, ifnull(thread, 0) FROM messages WHERE is_waiting AND id > ?1 ORDER BY id LIMIT ?2";
-        let decode = |row: &rusqlite::Row<'_>| Ok(WaitingMessage { record: decode_record(row)?, id: row.get(1)?, thread: SeqId(row.get(2)?) });
+        let decode = |row: &rusqlite::Row<'_>| {
+            Ok(WaitingMessage { record: decode_record(row)?, id: row.get(1)?, thread: SeqId(row.get(2)?) })
+        };
         self.read(|tables| tables.query_all(sql, (after, limit), decode))
     }
 

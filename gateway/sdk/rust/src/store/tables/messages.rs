@@ -277,7 +277,9 @@ impl Tables<'_> {
 /// Whether a record gets a row of its own. Edits, reactions and recalls only change the row of their message, and
 /// a record about a key log changes none.
 pub(super) fn is_stored_itself(record: &Record) -> bool {
-    record.change.is_none() && record.recalled.is_none() && (record.kind != RecordKind::KEYS || record.begins_encryption())
+    record.change.is_none()
+        && record.recalled.is_none()
+        && (record.kind != RecordKind::KEYS || record.begins_encryption())
 }
 
 pub(super) fn decode_position(row: &rusqlite::Row<'_>) -> rusqlite::Result<(ConversationId, SeqId)> {

@@ -22,18 +22,32 @@ impl SharedClientState {
     ) -> Result<(MediaAbout, Vec<u8>, Vec<u8>), StoreError> {
         let file = tokio::fs::read(path).await.map_err(|error| StoreError::of_file(path, &error))?;
         let (key, sealed) = self.keyring().await?.encrypt_file(request, &file).await?;
-        let about = MediaAbout { conversation: about.conversation, size: sealed.len() as u64, hash: key.hash(), ..MediaAbout::default() };
+        let about = MediaAbout {
+            conversation: about.conversation,
+            size: sealed.len() as u64,
+            hash: key.hash(),
+            ..MediaAbout::default()
+        };
         Ok((about, sealed, key.encode()))
     }
 
-    pub(in crate::store::client) async fn remember_upload(&self, media: MediaId, about: &MediaAbout, key: Vec<u8>) -> Result<(), StoreError> {
+    pub(in crate::store::client) async fn remember_upload(
+        &self,
+        media: MediaId,
+        about: &MediaAbout,
+        key: Vec<u8>,
+    ) -> Result<(), StoreError> {
         let (r#type, name) = (about.mime.clone(), about.name.clone());
         let file = proto::EncryptedFile { media: media.0, secret: key.into(), r#type, name, size: about.size };
         Ok(self.keyring().await?.uploaded(file).await?)
     }
 
     /// A file's name, type and size. Those of an encrypted one are in its message.
-    pub(in crate::store::client) async fn describe_file(&self, media: MediaId, download: &Download) -> Result<MediaAbout, StoreError> {
+    pub(in crate::store::client) async fn describe_file(
+        &self,
+        media: MediaId,
+        download: &Download,
+    ) -> Result<MediaAbout, StoreError> {
         Ok(about_of(download, self.keyring().await?.file(media).await?.as_ref()))
     }
 

@@ -31,7 +31,9 @@ impl Host for ClientHost {
             let link = self.0.upgrade().and_then(|client| client.link.borrow().clone());
             let connection = link.ok_or_else(|| unavailable(StoreError::Offline.to_string()))?.connection;
             match connection.call_encoded(operation, body.clone()).await {
-                Err(Error::Refused(refusal)) if refusal.is_of_the_moment() && Instant::now() + refusal.retry_after < deadline => {
+                Err(Error::Refused(refusal))
+                    if refusal.is_of_the_moment() && Instant::now() + refusal.retry_after < deadline =>
+                {
                     sleep(refusal.retry_after.max(RETRY_DELAY_MIN)).await;
                 }
                 reply => return reply.map_err(to_request_error),
@@ -44,7 +46,10 @@ impl Host for ClientHost {
     }
 
     async fn write(&self, expected: Vec<Row>, changes: Vec<Row>) -> Result<bool, String> {
-        self.client()?.with_store(move |store| store.write_keys(&expected, &changes)).await.map_err(|error| error.to_string())
+        self.client()?
+            .with_store(move |store| store.write_keys(&expected, &changes))
+            .await
+            .map_err(|error| error.to_string())
     }
 
     fn state_changed(&self) {
@@ -69,7 +74,8 @@ fn to_request_error(error: Error) -> RequestError {
     let is_temporary = is_temporary(&error);
     match error {
         Error::Refused(refusal) => {
-            let retry_after = if refusal.is_of_the_moment() { refusal.retry_after.max(RETRY_DELAY_MIN) } else { refusal.retry_after };
+            let retry_after =
+                if refusal.is_of_the_moment() { refusal.retry_after.max(RETRY_DELAY_MIN) } else { refusal.retry_after };
             RequestError::later(refusal.code().unwrap_or(Code::Internal), refusal.message, retry_after)
         }
         other if is_temporary => unavailable(other.to_string()),

@@ -22,7 +22,10 @@ impl SharedClientState {
     }
 
     /// Whether a conversation is encrypted. The server is asked if the news may not have arrived.
-    pub(in crate::store::client) async fn ask_if_encrypted(&self, conversation: ConversationId) -> Result<bool, StoreError> {
+    pub(in crate::store::client) async fn ask_if_encrypted(
+        &self,
+        conversation: ConversationId,
+    ) -> Result<bool, StoreError> {
         if !self.is_encrypted(conversation) {
             let from = self.keyring().await?.encrypted_from(conversation).await?;
             self.mark_encrypted(from.map(|from| (conversation, from)).into_iter().collect()).await?;
@@ -52,7 +55,9 @@ impl SharedClientState {
         messages: &[(Outgoing, SeqId)],
     ) -> Result<Vec<SendOutcome>, StoreError> {
         let (keyring, conversation) = (self.keyring().await?, messages[0].0.conversation);
-        let payloads = Vec::from_iter(messages.iter().map(|(message, thread)| (message.client_msg_id, payload_of(message, *thread))));
+        let payloads = Vec::from_iter(
+            messages.iter().map(|(message, thread)| (message.client_msg_id, payload_of(message, *thread))),
+        );
         let sealed = keyring.seal(conversation, &link.connection.history_id(), &payloads).await?;
         let envelopes = messages.iter().zip(&sealed).map(|((message, thread), sealed)| {
             let (content, extras) = (sealed.content.clone(), sealed.extras.clone());
@@ -60,7 +65,8 @@ impl SharedClientState {
         });
         let outcomes = link.send_and_wait(envelopes.collect()).await?;
         let is_stale = |at: &usize| outcomes[*at].as_ref().is_err_and(|refusal| refusal.code() == Some(Code::StaleKey));
-        let stale = Vec::from_iter((0..outcomes.len()).filter(is_stale).map(|at| (payloads[at].0, sealed[at].content.clone())));
+        let stale =
+            Vec::from_iter((0..outcomes.len()).filter(is_stale).map(|at| (payloads[at].0, sealed[at].content.clone())));
         if !stale.is_empty() {
             keyring.refused(conversation, &stale).await?;
         }
@@ -74,15 +80,24 @@ impl SharedClientState {
         remove_extra: bool,
     ) -> Result<SeqId, StoreError> {
         let (conversation, request_id) = (conversation_id_to_wire(conversation), request_id_to_wire(request));
-        let edit = proto::EditMessage { conversation, seq_id: seq.0, request_id, content, extras: Some(extras), remove_extra };
+        let edit =
+            proto::EditMessage { conversation, seq_id: seq.0, request_id, content, extras: Some(extras), remove_extra };
         Ok(self.keyring().await?.edit(&self.with_store(Store::history).await?, edit.into()).await?)
     }
 
-    pub(in crate::store::client) async fn signed_message(&self, (conversation, seq): (ConversationId, SeqId)) -> Result<Vec<u8>, StoreError> {
+    pub(in crate::store::client) async fn signed_message(
+        &self,
+        (conversation, seq): (ConversationId, SeqId),
+    ) -> Result<Vec<u8>, StoreError> {
         Ok(self.keyring().await?.signed_message(conversation, seq).await?)
     }
 
-    async fn open_in_place(&self, records: &mut [&mut Record], roots: &ThreadRoots, source: Source) -> Result<(), StoreError> {
+    async fn open_in_place(
+        &self,
+        records: &mut [&mut Record],
+        roots: &ThreadRoots,
+        source: Source,
+    ) -> Result<(), StoreError> {
         let place = if let Source::Session = source { Place::Delivered } else { Place::History };
         let incoming = Vec::from_iter(records.iter().map(|record| incoming_of(record, roots, place)));
         let opened = self.keyring().await?.open(&self.with_store(Store::history).await?, &incoming).await?;
@@ -99,9 +114,11 @@ impl Worker {
         }
         let (mut after, mut has_opened_all) = (0, true);
         loop {
-            let mut page = self.shared.with_store(move |store| store.waiting_messages(after, WAITING_PAGE_MESSAGES)).await?;
+            let mut page =
+                self.shared.with_store(move |store| store.waiting_messages(after, WAITING_PAGE_MESSAGES)).await?;
             let Some(last) = page.last() else { return Ok(has_opened_all) };
-            let (mut roots, envelopes) = (ThreadRoots::default(), Vec::from_iter(page.iter().map(|one| one.record.content.clone())));
+            let (mut roots, envelopes) =
+                (ThreadRoots::default(), Vec::from_iter(page.iter().map(|one| one.record.content.clone())));
             after = last.id;
             page.iter().for_each(|one| roots.insert(&one.record, one.thread));
             let mut records = Vec::from_iter(page.iter_mut().map(|one| &mut one.record));
@@ -148,7 +165,10 @@ fn incoming_of(record: &Record, roots: &ThreadRoots, place: Place) -> Incoming {
         edited,
         ..Default::default()
     };
-    Incoming::new(Threaded::new(wire, roots.of(record).unwrap_or_default()).with_call(roots.call_info_of(record)), place)
+    Incoming::new(
+        Threaded::new(wire, roots.of(record).unwrap_or_default()).with_call(roots.call_info_of(record)),
+        place,
+    )
 }
 
 fn apply(record: &mut Record, opened: Opened) {

@@ -9,8 +9,8 @@ mod messages;
 mod signals;
 
 use std::convert::Infallible;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use skein_ids::{ConversationId, SeqId, UserId};
@@ -176,7 +176,9 @@ impl Worker {
                     backoff.reset();
                     woken.await;
                 }
-                Ok(false) | Err(StoreError::Client(_)) => drop(tokio::time::timeout(backoff.next(rand::random()), woken).await),
+                Ok(false) | Err(StoreError::Client(_)) => {
+                    drop(tokio::time::timeout(backoff.next(rand::random()), woken).await)
+                }
                 Err(error) => return Err(error),
             }
         }
