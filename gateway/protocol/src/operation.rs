@@ -233,13 +233,13 @@ operations! {
             handler keys::account;
         /// Enrolls a device for encryption, and binds it to the session. The first device brings the account's identity.
         EnrollDevice = 402, "keys.enroll", EnrollDevice => KeysReply, User, Repeats,
-            refuses BadCredentials NoSuchUser NotAllowed TooLong StaleKey RateLimited,
+            refuses BadCredentials NotAllowed TooLong StaleKey RateLimited,
             limits enrolled_devices user_enrolments key_package_bytes[DeviceKeys.key_package] password_queue,
             frame_bounds DeviceKeys.credential EnrollDevice.password,
             handler keys::enroll;
         /// Binds an enrolled device to the session, so that signing the session out removes the device.
         BindDevice = 403, "keys.bind", BindDevice => KeysReply, User, Repeats,
-            refuses NoSuchUser NotAllowed StaleKey,
+            refuses NotAllowed StaleKey,
             frame_bounds BindDevice.enrolled BindDevice.signature,
             handler keys::bind;
         /// Removes one of the caller's enrolled devices, which can then read no new message.
@@ -323,7 +323,7 @@ operations! {
             handler member::settings::clear;
         /// Saves the caller's draft.
         SetDraft = 45, "conversation.draft", SetDraft => KeptReply, User, Repeats,
-            refuses NoSuchConversation TooLong Importing,
+            refuses NoSuchConversation NotAllowed TooLong Importing,
             limits draft_bytes[SetDraft.text],
             handler member::settings::draft;
         /// Forwards several messages, combined into a single message.
@@ -519,7 +519,7 @@ operations! {
         ApproveMembers = 84, "group.approve", ApproveMembers => GroupReply, User, Repeats,
             service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired LimitReached
-                Importing Muted Dissolved NotPending Banned,
+                Importing Muted Dissolved NotPending Banned RateLimited,
             limits change_users[ApproveMembers.users] group_members user_groups member_returns shard_effects,
             handler group::settings::approve;
         /// Returns a group's details and settings.

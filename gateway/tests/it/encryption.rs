@@ -23,6 +23,8 @@ async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the
     let stored = ada.seal(&group, first);
     assert_eq!(ada.send(stored.clone()).await, Ok(()));
     assert_eq!(ada.send(text_message(&group, "plain")).await, Err(Code::NotAllowed));
+    let draft = proto::SetDraft { conversation: group.clone(), text: "plain".into() };
+    assert_eq!(ada.ask(Operation::SetDraft, &draft).await, Err(Code::NotAllowed));
 
     ada.change(Operation::AddMembers, &group, cam.user).await.unwrap();
     assert_eq!(ada.send(ada.seal(&group, first)).await, Err(Code::StaleKey));
@@ -172,6 +174,32 @@ async fn a_key_log_needs_an_encrypted_conversation_a_member_and_a_moderate_rate(
     let removal = proto::RemoveEnrolledDevice { enrolled: ada.device.id().0.to_vec().into() };
     ada.ask(Operation::RemoveEnrolledDevice, &removal).await.unwrap();
     assert_eq!(ada.try_key_log(&group).await, [Err(Code::UnboundDevice); 6]);
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_cannot_keep_changing_a_groups_keys_by_joining() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let [mut ada, mut ben] = Member::enrolled(&node, ["ada", "ben"]).await;
+    let (group, set) =
+        (ada.encrypted_group(&[]).await, Some(proto::GroupSet { joining: Some(2), ..Default::default() }));
+    ada.ask(Operation::SetGroup, &proto::SetGroup { conversation: group.clone(), set, request_id: new_id() })
+        .await
+        .unwrap();
+    until_limited(async || {
+        let join = proto::JoinGroup { conversation: group.clone(), request_id: new_id(), ..Default::default() };
+        ben.ask(Operation::JoinGroup, &join).await.unwrap();
+        let approval = proto::ApproveMembers {
+            conversation: group.clone(),
+            users: vec![ben.user],
+            accept: true,
+            request_id: new_id(),
+        };
+        ada.ask(Operation::ApproveMembers, &approval).await?;
+        ada.change(Operation::RemoveMembers, &group, ben.user).await
+    })
+    .await;
     node.drain().await;
 }
 

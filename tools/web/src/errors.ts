@@ -9,7 +9,8 @@ export function describeError(error: unknown): string {
   if (error instanceof UserError) return error.message;
   if (isUnreachable(error)) return t().unreachable;
   // These refusals share their code with many others.
-  if (hasCode(error, "not_allowed") && /has not set up encryption/.test(String(error))) return t().membersNeedEncryption;
+  if (hasCode(error, "not_allowed") && /has not set up encryption/.test(String(error)))
+    return t().membersNeedEncryption;
   if (hasCode(error, "not_allowed") && /safety number/.test(String(error))) return t().checkSafetyNumberFirst;
   const refusals: Partial<Record<string, string>> = t().refusals;
   const translation = error instanceof SkeinError ? refusals[error.code] : undefined;

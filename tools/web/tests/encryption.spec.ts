@@ -36,7 +36,7 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   await expect(bob.message("in the clear").getByRole("img", { name: "Not encrypted" })).toBeVisible();
   await expect(bob.header.getByRole("img", { name: "End-to-end encrypted" })).toBeVisible();
   await bob.button("Search in this chat").click();
-  await bob.page.getByRole("searchbox", { name: "Search in this chat" }).fill("only");
+  await bob.page.getByRole("searchbox").last().fill("only");
   await expect(bob.list("Messages")).toHaveText([/only for us/]);
 
   const phone = await signIn("bob", PHONE);

@@ -18,8 +18,8 @@ class Server:
         self.run_command("config", "init-keys", "--data-dir", directory)
         self.keys = directory / "keys"
 
-    def run_command(self, *arguments: str | Path) -> None:
-        result = subprocess.run([self.binary, *arguments], capture_output=True, text=True, check=False)
+    def run_command(self, *arguments: str | Path, stdin: str | None = None) -> None:
+        result = subprocess.run([self.binary, *arguments], input=stdin, capture_output=True, text=True, check=False)
         if result.returncode != 0:
             raise Failure(f"skein {arguments[0]} {arguments[1]} failed: {result.stderr}")
 
@@ -87,10 +87,10 @@ class Cluster:
         for process in processes:
             process.wait_until_ready(DEADLINE_SECONDS)
 
-    def administer(self, *arguments: str) -> None:
+    def administer(self, *arguments: str, stdin: str | None = None) -> None:
         """Runs an administrator's command through node 1."""
         target = ("--server", f"127.0.0.1:{self.nodes[0].tcp_port}", "--admin-key", self.server.keys / "admin.pem")
-        self.server.run_command(*arguments, *target)
+        self.server.run_command(*arguments, *target, stdin=stdin)
 
     def damage_largest_segment(self) -> None:
         """Seals the records of node 1, and corrupts a block of them once a restart has emptied its caches."""

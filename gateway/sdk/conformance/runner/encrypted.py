@@ -24,6 +24,8 @@ USERS = [OWNER, "bob", "carol"]
 STEPS = 60
 DEVICES_MAX = 6
 ENCRYPTED = 11
+# A restore loses uploads and enrolments. The messages that needed them are handed back.
+REFUSALS_AFTER_RESTORE = {"no_such_media", "unbound_device"}
 # Every text, file and file name has this word.
 SECRET = "anchovy"
 
@@ -73,6 +75,8 @@ class Run:
         self.take_steps()
         for user in USERS[1:]:
             self.change("group.add", user)
+        self.send(self.members[0])
+        search.await_notification("New message")
         # The session of a device that was offline for a year has expired.
         sleeper.device.tokens, sleeper.device.has_new_sign_in = self.api.login(SLEEPER), True
         self.members.append(sleeper)
@@ -186,7 +190,8 @@ class Run:
     def check_queue(self, member: Member) -> None:
         if waiting := member.driver.ask({"command": "list_queue", "conversation": self.group}, "queue")["waiting"]:
             raise NotYet(f"{member.device.store.name} has not sent {waiting}")
-        if codes := {event["code"] for event in member.driver.events["refused"]} - {"not_member", "lost"}:
+        expected = {"not_member"} | (set() if self.is_cluster else REFUSALS_AFTER_RESTORE)
+        if codes := {event["code"] for event in member.driver.events["refused"]} - expected:
             raise Failure(f"{member.device.store.name} was refused with {codes}")
 
     def check_texts(self, member: Member, expected: list[str] | int) -> None:

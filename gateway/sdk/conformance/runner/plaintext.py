@@ -14,6 +14,7 @@ from waiting import Failure, NotYet, eventually
 from world import World
 
 CONTROL = "marzipan"
+SECRET = base64.b64encode(bytes(32)).decode()
 
 
 class PlaintextSearch:
@@ -37,7 +38,8 @@ class PlaintextSearch:
         self.listener = ThreadingHTTPServer(("127.0.0.1", 0), Receiver)
         threading.Thread(target=self.listener.serve_forever, daemon=True).start()
         self.url = f"http://127.0.0.1:{self.listener.server_port}"
-        (secret := world.directory / "secret").write_bytes(base64.b64encode(bytes(32)))
+        (secret := world.directory / "secret").touch(0o600)
+        secret.write_text(SECRET)
         provider = {"kind": "webhook", "url": f"{self.url}/notifications", "secret_file": secret}
         self.settings = ["search.enabled=true", "log.level=debug"]
         self.settings += [f"push.providers.test.{key}={value}" for key, value in provider.items()]
@@ -45,10 +47,18 @@ class PlaintextSearch:
     def listen(self, sender: str, offline: str) -> None:
         """Turns webhooks on, and notifications for a user who stays offline. Then sends them the ordinary word."""
         api = self.world.api
-        self.world.cluster.administer("webhook", "set", "test", f"{self.url}/webhooks", "--events", "messages,groups")
+        self.world.cluster.administer("webhook", "set", "test", f"{self.url}/webhooks", "--secret-stdin", stdin=SECRET)
         api.call(offline, "device.register", {"device": "phone", "provider": "test", "token": "token"})
         chat = api.call(sender, "conversation.open", {"user": api.user_id(offline)})["conversation"]
         api.send(sender, chat, [CONTROL])
+        self.await_notification(CONTROL)
+
+    def await_notification(self, text: str) -> None:
+        def check() -> None:
+            if not holds(self.received["/notifications"], text):
+                raise NotYet(f"no notification says {text}")
+
+        eventually(check)
 
     def check(self, word: str) -> None:
         cluster, directory = self.world.cluster, self.world.directory
@@ -62,8 +72,8 @@ class PlaintextSearch:
         places = self.read_places()
         if missing := [name for name, content in places.items() if name != "logs" and not holds(content, CONTROL)]:
             raise NotYet(f"an ordinary message is not found in {missing}")
-        if b"New message" not in places["notifications"] or b'"kind":11' not in places["webhooks"]:
-            raise NotYet("no encrypted message was passed on")
+        if b'"kind":11' not in places["webhooks"]:
+            raise NotYet("no webhook has an encrypted message")
 
     def read_places(self) -> dict[str, bytes]:
         directory = self.world.directory

@@ -94,7 +94,8 @@ export class Transfers {
     const plain = file instanceof Uint8Array ? file : new Uint8Array(await file.arrayBuffer());
     const [secret, sealed] = await this.cipher.encrypt(upload.requestId, plain);
     // The ciphertext is a little longer.
-    const onProgress = ({ loaded }: TransferProgress) => options.onProgress?.({ loaded: Math.min(loaded, plain.length), total: plain.length });
+    const onProgress = ({ loaded }: TransferProgress) =>
+      options.onProgress?.({ loaded: Math.min(loaded, plain.length), total: plain.length });
     const media = await this.#transfer(sealed, { name: "", type: "" }, { ...options, onProgress }, upload);
     await this.cipher.uploaded({ ...about, media, secret });
     return media;

@@ -2,12 +2,14 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
-import { type Session, login, textOf, unreadableOf } from "skein-client";
+import { type Session, login, type proto, unreadableOf } from "skein-client";
 import { loadKeys } from "skein-client/encryption";
 import { PASSWORD, TestNode, eventually, next } from "./support/node.js";
 
 const node = await TestNode.create();
 after(() => node.close());
+
+const textOf = ({ content }: proto.Record) => Buffer.from(content).toString();
 
 async function enrolled(): Promise<[Session, string]> {
   const session = await node.connect({ encryption: loadKeys() });

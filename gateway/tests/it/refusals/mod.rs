@@ -45,6 +45,7 @@ impl Fixture {
             ("$random", uuid::Uuid::from_u128(4 << 76 | 2 << 62 | 1).to_string()),
             ("$future", "ffffffff-ffff-7000-8000-000000000000".into()),
             ("$never", u64::MAX.to_string()),
+            ("$sixteen", format!("{}==", "A".repeat(22))),
             // 32 bytes in base64.
             ("$hash", format!("{}=", "A".repeat(43))),
         ]);

@@ -180,7 +180,7 @@ impl Verifier {
             | Line::Paged(_)
             | Line::Key(_) => ExportSection::Conversations,
             Line::Record(_) | Line::Trimmed(_) => ExportSection::Records,
-            Line::End(_) => return self.check_key_log_is_whole(),
+            Line::End(_) => return Ok(()),
         };
         if (self.part == ExportSection::Nothing) != (part == ExportSection::Header) {
             return Err("an export must have exactly one header, on its first line".into());
@@ -566,6 +566,7 @@ impl Verifier {
         let hash = lines.hash_of_previous_lines();
         let checked = || -> CheckResult {
             check_condition(self.part > ExportSection::Nothing, || "an export must begin with its header".into())?;
+            self.check_key_log_is_whole()?;
             self.check_conversation_complete()?;
             let missing = self.with_records - self.completed;
             check_condition(missing == 0, || format!("the records of {missing} conversations are missing"))?;

@@ -480,15 +480,18 @@ export const en = {
   next: "Next",
   confirm: "Confirm",
   encryptionForbidden: "This server does not allow end-to-end encryption.",
-  encryptionIsSetUp: "Encryption is set up. Turn it on for a chat in its details. These devices can read your encrypted chats:",
+  encryptionIsSetUp:
+    "Encryption is set up. Turn it on for a chat in its details. These devices can read your encrypted chats:",
   encryptChat: "Turn on encryption",
-  encryptChatText: "Only the members’ devices will be able to read new messages and files. The server still sees who writes and when, and a group’s name. This cannot be turned off.",
+  encryptChatText:
+    "Only the members’ devices will be able to read new messages and files. The server still sees who writes and when, and a group’s name. This cannot be turned off.",
   turnedOnEncryption: (actor: string) => `${actor} turned on end-to-end encryption`,
   hasNotSetUp: (name: string) => `${name} has to set up encryption first, under Settings.`,
   membersNeedEncryption: "Every member of an encrypted chat has to set up encryption first, under Settings.",
   recoveryKey: "Recovery key",
   saveRecoveryKey: "Save your recovery key",
-  saveRecoveryKeyText: "You need this key to read your encrypted chats on another device, or after you sign out. Keep it in a password manager or on paper. It is shown only now, and nobody can reset it for you.",
+  saveRecoveryKeyText:
+    "You need this key to read your encrypted chats on another device, or after you sign out. Keep it in a password manager or on paper. It is shown only now, and nobody can reset it for you.",
   saveAsFile: "Save as a file",
   confirmRecoveryKey: "Confirm your recovery key",
   confirmRecoveryKeyText: "Enter the key from the place where you have saved it.",
@@ -503,7 +506,8 @@ export const en = {
   mistypedRecoveryKey: "The key is mistyped. It has 30 letters and digits.",
   lostKey: "I have lost it",
   replaceRecoveryKey: "Replace recovery key",
-  replaceRecoveryKeyText: "Your earlier encrypted messages will stay readable only on the devices that can read them now. Your other devices will need the new key, and your contacts will be told that your safety number has changed.",
+  replaceRecoveryKeyText:
+    "Your earlier encrypted messages will stay readable only on the devices that can read them now. Your other devices will need the new key, and your contacts will be told that your safety number has changed.",
   recoveryKeyReplaced: "Your recovery key has been replaced.",
   signOutNeedsKey: "You will need your recovery key to read your encrypted chats again.",
   deviceNeedsKey: "This device cannot read or send encrypted messages yet.",
@@ -513,24 +517,32 @@ export const en = {
   whoCanRead: "Who can read it",
   whoCanReadText: "These people can read what you send now. Choose one to compare safety numbers.",
   safetyNumber: "Safety number",
-  safetyNumberText: (name: string) => `Compare this number with ${name}, in person or on a call. If you both see the same, nobody is between you.`,
+  safetyNumberText: (name: string) =>
+    `Compare this number with ${name}, in person or on a call. If you both see the same, nobody is between you.`,
   isVerified: "You have verified this number.",
   numbersMatch: "They match",
   acceptUnverified: "Go on without comparing",
   clearVerification: "Clear verification",
   checkSafetyNumberFirst: "A member’s safety number has changed. Check it before you send.",
   otherIdentity: "Signed with another safety number than the sender’s present one",
-  cannotForwardEncrypted: "Only texts can be forwarded into or out of an encrypted chat. Save a file and send it again.",
+  cannotForwardEncrypted:
+    "Only texts can be forwarded into or out of an encrypted chat. Save a file and send it again.",
   searchedEncrypted: "This chat is encrypted, so only the messages on this device were searched.",
-  reportEncryptedText: "The moderators will be able to read this message and its files, but no other encrypted message. The sender is not told.",
-  unreadable: { waiting: "Encrypted message, waiting for its key", earlier_identity: "Encrypted for your earlier recovery key", rejected: "This message was altered or forged, and is not shown" },
+  reportEncryptedText:
+    "The moderators will be able to read this message and its files, but no other encrypted message. The sender is not told.",
+  unreadable: {
+    waiting: "Encrypted message, waiting for its key",
+    earlier_identity: "Encrypted for your earlier recovery key",
+    rejected: "This message was altered or forged, and is not shown",
+  },
   encryptionNotices: {
-identity_changed: (name: string) => `Your safety number with ${name} has changed.`,
-device_returned: (name: string) => `A device that ${name} had signed out can read this chat again.`,
-needs_consent: (name: string) => `The keys of ${name} have changed since you verified them. Nothing is sent until you check.`,
-unannounced_reader: (name: string) => `${name} can read new messages, but was not announced as a member.`,
-invalid_device: (name: string) => `The server lists a false device for ${name}. It gets no key.`,
-},
+    identity_changed: (name: string) => `Your safety number with ${name} has changed.`,
+    device_returned: (name: string) => `A device that ${name} had signed out can read this chat again.`,
+    needs_consent: (name: string) =>
+      `The keys of ${name} have changed since you verified them. Nothing is sent until you check.`,
+    unannounced_reader: (name: string) => `${name} can read new messages, but was not announced as a member.`,
+    invalid_device: (name: string) => `The server lists a false device for ${name}. It gets no key.`,
+  },
 
   // Errors
   unreachable: "The server cannot be reached. Try again when you are back online.",

@@ -470,13 +470,15 @@ export const zhHans: Texts = {
   encryptionForbidden: "此服务器不允许端到端加密。",
   encryptionIsSetUp: "加密已设置完成，可在聊天详情中开启。以下设备可以读取你的加密聊天：",
   encryptChat: "开启加密",
-  encryptChatText: "开启后，只有成员的设备能读取新消息和文件。服务器仍能看到谁在何时发送消息，以及群名称。开启后无法关闭。",
+  encryptChatText:
+    "开启后，只有成员的设备能读取新消息和文件。服务器仍能看到谁在何时发送消息，以及群名称。开启后无法关闭。",
   turnedOnEncryption: (actor) => `${actor}开启了端到端加密`,
   hasNotSetUp: (name) => `${name}需要先在“设置”中设置加密。`,
   membersNeedEncryption: "加密聊天的每位成员都需要先在“设置”中设置加密。",
   recoveryKey: "恢复密钥",
   saveRecoveryKey: "保存恢复密钥",
-  saveRecoveryKeyText: "在其他设备上或退出登录后，你需要此密钥才能读取加密聊天。请将它保存在密码管理器中或抄在纸上。它只显示这一次，任何人都无法为你找回。",
+  saveRecoveryKeyText:
+    "在其他设备上或退出登录后，你需要此密钥才能读取加密聊天。请将它保存在密码管理器中或抄在纸上。它只显示这一次，任何人都无法为你找回。",
   saveAsFile: "保存为文件",
   confirmRecoveryKey: "确认恢复密钥",
   confirmRecoveryKeyText: "请从保存的位置输入密钥。",
@@ -491,7 +493,8 @@ export const zhHans: Texts = {
   mistypedRecoveryKey: "密钥输入有误。它由 30 个字母和数字组成。",
   lostKey: "密钥已丢失",
   replaceRecoveryKey: "更换恢复密钥",
-  replaceRecoveryKeyText: "之前的加密消息将只能在目前能读取它们的设备上读取。你的其他设备需要输入新密钥，联系人会收到你的安全码已变更的提示。",
+  replaceRecoveryKeyText:
+    "之前的加密消息将只能在目前能读取它们的设备上读取。你的其他设备需要输入新密钥，联系人会收到你的安全码已变更的提示。",
   recoveryKeyReplaced: "恢复密钥已更换。",
   signOutNeedsKey: "再次读取加密聊天时需要恢复密钥。",
   deviceNeedsKey: "此设备尚不能读取或发送加密消息。",
@@ -511,14 +514,18 @@ export const zhHans: Texts = {
   cannotForwardEncrypted: "加密聊天只能转入或转出文字。请保存文件后重新发送。",
   searchedEncrypted: "此聊天已加密，因此只搜索了此设备上的消息。",
   reportEncryptedText: "管理员将能读取这条消息及其文件，但无法读取其他加密消息。发送者不会收到通知。",
-  unreadable: { waiting: "加密消息，正在等待密钥", earlier_identity: "此消息是为你之前的恢复密钥加密的", rejected: "此消息被篡改或伪造，不予显示" },
+  unreadable: {
+    waiting: "加密消息，正在等待密钥",
+    earlier_identity: "此消息是为你之前的恢复密钥加密的",
+    rejected: "此消息被篡改或伪造，不予显示",
+  },
   encryptionNotices: {
-identity_changed: (name) => `你与${name}的安全码已变更。`,
-device_returned: (name) => `${name}已退出登录的一台设备又能读取此聊天了。`,
-needs_consent: (name) => `${name}的密钥在你核对后发生了变化。确认之前不会发送任何内容。`,
-unannounced_reader: (name) => `${name}能读取新消息，但未被公布为成员。`,
-invalid_device: (name) => `服务器为${name}列出了一台虚假设备，它不会获得密钥。`,
-},
+    identity_changed: (name) => `你与${name}的安全码已变更。`,
+    device_returned: (name) => `${name}已退出登录的一台设备又能读取此聊天了。`,
+    needs_consent: (name) => `${name}的密钥在你核对后发生了变化。确认之前不会发送任何内容。`,
+    unannounced_reader: (name) => `${name}能读取新消息，但未被公布为成员。`,
+    invalid_device: (name) => `服务器为${name}列出了一台虚假设备，它不会获得密钥。`,
+  },
 
   // Errors
   unreachable: "无法连接服务器，请在恢复连接后重试。",

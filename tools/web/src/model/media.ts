@@ -100,7 +100,8 @@ export class Media {
 
   private async fetchInfo(media: bigint): Promise<FileInfo> {
     try {
-      const { name, type, size } = (await this.session.encryption.file(media)) ?? (await this.session.call("media.get", { media }));
+      const { name, type, size } =
+        (await this.session.encryption.file(media)) ?? (await this.session.call("media.get", { media }));
       return { name, type, size: Number(size) };
     } catch (error) {
       // The message's other files must not wait for one that is gone.

@@ -1,6 +1,15 @@
 // One-line descriptions of conversations, records and users, in the current language.
 
-import { beginsEncryption, callStatusOf, Kind, streamStateOf, toHex, unreadableOf, Watching, type proto } from "skein-client";
+import {
+  beginsEncryption,
+  callStatusOf,
+  Kind,
+  streamStateOf,
+  toHex,
+  unreadableOf,
+  Watching,
+  type proto,
+} from "skein-client";
 import { cutPreview, isGroup, readText, Standing, type Content } from "skein-client/view";
 import { formatDateTime, formatDuration, formatList, formatRecent, isolate } from "../i18n/format.ts";
 import { t } from "../i18n/index.ts";
@@ -37,7 +46,8 @@ export function summarize(account: Account, record: proto.Record): string {
   if (record.membership) return describeMembership(scope, record.membership, record.seqId === 1n);
   if (record.group) return describeGroupChange(scope, record.group, record.sender);
   if (record.removed) return t().recalledMessage;
-  if (beginsEncryption(record)) return t().turnedOnEncryption(describeSender(account, record.sender, record.conversation));
+  if (beginsEncryption(record))
+    return t().turnedOnEncryption(describeSender(account, record.sender, record.conversation));
   const unreadable = unreadableOf(record);
   if (unreadable) return t().unreadable[unreadable];
   if (callStatusOf(record)) return describeCall(account, record);

@@ -24,7 +24,11 @@ interface Props {
 
 export function FoundMessages({ query, conversation, hasOtherResults }: Props) {
   const { session, offline, connection, conversations, keys } = useAccount();
-  const listEncrypted = () => conversations.list.peek().map((row) => row.conversation).filter((id) => keys.isEncrypted(id));
+  const listEncrypted = () =>
+    conversations.list
+      .peek()
+      .map((row) => row.conversation)
+      .filter((id) => keys.isEncrypted(id));
   const [attempt, setAttempt] = useState(0);
   const search = useMemo(
     () => new MessageSearch(session, query, conversation, offline.value, listEncrypted()),

@@ -26,7 +26,12 @@ export function makeGroupReport({ session }: Account, conversation: Uint8Array):
 }
 
 function makeAction(label: string, file: FileReport, text = t().reportText): MenuItem {
-  return { icon: Flag, label, danger: true, run: () => openDialog(<ReportDialog title={label} text={text} file={file} />) };
+  return {
+    icon: Flag,
+    label,
+    danger: true,
+    run: () => openDialog(<ReportDialog title={label} text={text} file={file} />),
+  };
 }
 
 function ReportDialog({ title, text, file }: { title: string; text: string; file: FileReport }) {

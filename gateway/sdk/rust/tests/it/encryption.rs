@@ -34,7 +34,7 @@ async fn edits_threads_files_search_recalls_and_reports_work_and_plaintext_is_re
     let stored = unaware.history(query).await.unwrap().records.remove(0);
     assert!(stored.kind == RecordKind::ENCRYPTED && stored.content.len() <= "sardine".len() + 200);
     let refusal = unaware.send(1, &[new_text(chat, "leak")]).await.unwrap().remove(0).unwrap_err();
-    assert_eq!(refusal.code(), Some(Code::NotAllowed));
+    assert_eq!(refusal.code(), Some(Code::NotAllowed), "{refusal}");
     assert_eq!(code_of(alice.client.edit((chat, plain), "late".into(), Extras::default()).await), Code::NotAllowed);
     assert_eq!(unaware.set_draft(chat, "leak").await.unwrap_err().code(), Some(Code::NotAllowed));
 
@@ -118,6 +118,7 @@ pub async fn enrolled(server: &Server, name: &str) -> (Device, RecoveryKey) {
 pub async fn encrypted_chat(server: &Server) -> ((Device, RecoveryKey), (Device, RecoveryKey), ConversationId) {
     let (alice, mut bob) = (enrolled(server, "alice").await, enrolled(server, "bob").await);
     let chat = alice.0.client.open_direct("bob").await.unwrap().conversation;
+    bob.0.client.open_direct("alice").await.unwrap();
     alice.0.client.keys().encrypt(chat).await.unwrap();
     bob.0.wait_until(|store| store.encrypted_from(chat).unwrap().is_some()).await;
     (alice, bob, chat)

@@ -55,11 +55,16 @@ export class Interceptor {
   }
 
   #send(send: proto.Send): Promise<unknown> | undefined {
-    const needsLanes = this.knowledge.hasIdentity || send.messages.some(({ conversation }) => this.marks.from(conversation));
+    const needsLanes =
+      this.knowledge.hasIdentity || send.messages.some(({ conversation }) => this.marks.from(conversation));
     return needsLanes && send.messages.length > 0 ? this.#lanes.send(send) : undefined;
   }
 
-  async #readRecords<O extends "message.history" | "message.versions">(operation: O, request: Request<O>, source: Source) {
+  async #readRecords<O extends "message.history" | "message.versions">(
+    operation: O,
+    request: Request<O>,
+    source: Source,
+  ) {
     const page: proto.HistoryReply = await this.connection.callAsIs(operation, request);
     const opening = this.opener.open(page.root ? [page.root, ...page.records] : page.records, source);
     return opening ? opening.then(() => page) : page;
@@ -113,7 +118,8 @@ export class Interceptor {
 
   async #signal(request: Request<"call.signal">): Promise<proto.Call> {
     const signal = create(proto.CallSignalSchema, request);
-    const seal = () => this.keys.use((keyring) => keyring.sealSignal(this.keys.history, toBinary(proto.CallSignalSchema, signal)));
+    const seal = () =>
+      this.keys.use((keyring) => keyring.sealSignal(this.keys.history, toBinary(proto.CallSignalSchema, signal)));
     return this.connection.callAsIs("call.signal", { ...signal, data: signal.data && (await seal()) });
   }
 }

@@ -17,8 +17,14 @@ import type { Opener } from "./opener.js";
 /** After this many stale keys in a row, the messages fail for the moment. */
 const STALE_ROUNDS_MAX = 8;
 const FRAME_OVERHEAD_BYTES = 64;
-const PREDECESSOR_FAILED = /* @__PURE__ */ temporaryError(errorNumbers.predecessor_failed, "an earlier message has failed for now");
-const KEYS_KEEP_CHANGING = /* @__PURE__ */ temporaryError(errorNumbers.busy, "the conversation's members or devices keep changing");
+const PREDECESSOR_FAILED = /* @__PURE__ */ temporaryError(
+  errorNumbers.predecessor_failed,
+  "an earlier message has failed for now",
+);
+const KEYS_KEEP_CHANGING = /* @__PURE__ */ temporaryError(
+  errorNumbers.busy,
+  "the conversation's members or devices keep changing",
+);
 
 /** The answer to one message. */
 type Outcome = { error: proto.Error } | { error?: undefined; record: proto.Record; isDuplicate: boolean };
@@ -85,7 +91,10 @@ export class Lanes {
       const stale = envelopes.filter((_, index) => isStale(outcomes[index]));
       if (stale.length > 0) await this.keys.use((keyring) => keyring.refused(conversation, encode(stale)));
       // The server does not push these, and the keyring must know them for their edits and files.
-      await this.opener.open(outcomes.flatMap((outcome) => (outcome.error ? [] : [outcome.record])), "delivered");
+      await this.opener.open(
+        outcomes.flatMap((outcome) => (outcome.error ? [] : [outcome.record])),
+        "delivered",
+      );
       return outcomes;
     } catch (cause) {
       const error = toSkeinError(cause, "disconnected");
@@ -96,7 +105,8 @@ export class Lanes {
 
   /** Envelopes are longer than their messages, so not all may fit in one frame. */
   #fitting(envelopes: proto.Outgoing[]): proto.Outgoing[] {
-    const fits = envelopes.length === 1 || encode(envelopes).length + FRAME_OVERHEAD_BYTES <= this.connection.frameBytesMax;
+    const fits =
+      envelopes.length === 1 || encode(envelopes).length + FRAME_OVERHEAD_BYTES <= this.connection.frameBytesMax;
     return fits ? envelopes : this.#fitting(envelopes.slice(0, envelopes.length >> 1));
   }
 

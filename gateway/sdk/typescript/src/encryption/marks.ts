@@ -39,7 +39,8 @@ export class Marks {
     const store = async () => {
       const hasUnopened = await this.replica.write(async (transaction) => {
         const [known, span] = await Promise.all([encrypted.get(transaction, [key]), spans.get(transaction, [key])]);
-        if (!known || seqId < known.seqId) encrypted.put(transaction, [key], create(proto.CursorMoveSchema, { conversation, seqId }));
+        if (!known || seqId < known.seqId)
+          encrypted.put(transaction, [key], create(proto.CursorMoveSchema, { conversation, seqId }));
         return isNew && !known && span !== undefined && span.last > seqId;
       });
       // An earlier release has stored these envelopes as they came.

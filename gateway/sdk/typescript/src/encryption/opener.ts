@@ -66,7 +66,7 @@ export class Opener {
   /** Opens the stored messages whose keys have arrived. Returns whether none is left. */
   async openWaiting(): Promise<boolean> {
     let hasOpenedAll = true;
-    for (let range = waiting.under([]); ; ) {
+    for (let range = waiting.under([]); ;) {
       const { last, messages } = await this.replica.write((transaction) => listWaiting(transaction, range));
       if (last === undefined) return hasOpenedAll;
       range = { ...range, from: `${last}\0` };
@@ -87,7 +87,9 @@ export class Opener {
   async #openSelected(records: proto.Record[], source: Source): Promise<void> {
     const bytes = toBinary(proto.DeliverSchema, create(proto.DeliverSchema, { records }));
     const versionOf = typeof source === "bigint" ? source : 0n;
-    const results = await this.keys.use((keyring) => keyring.open(this.keys.history, bytes, source === "delivered", versionOf));
+    const results = await this.keys.use((keyring) =>
+      keyring.open(this.keys.history, bytes, source === "delivered", versionOf),
+    );
     records.forEach((record, index) => apply(record, results[index]));
   }
 
@@ -112,7 +114,10 @@ export class Opener {
 
   async #openPushes(pushes: Push[]): Promise<void> {
     for (const push of pushes) if (push.name === "push.attached") this.previewsOf(push.body.conversations);
-    await this.open(pushes.flatMap((push) => (push.name === "push.deliver" ? push.body.records : [])), "delivered");
+    await this.open(
+      pushes.flatMap((push) => (push.name === "push.deliver" ? push.body.records : [])),
+      "delivered",
+    );
     for (const push of pushes) if (push.name === "push.call_signal") await this.#openSignal(push.body);
   }
 
@@ -120,13 +125,20 @@ export class Opener {
   async #openSignal(signal: proto.CallSignal): Promise<void> {
     if (signal.number === 0 || this.marks.from(signal.conversation) === undefined) return;
     const opening = this.keys.use((keyring) => keyring.openSignal(toBinary(proto.CallSignalSchema, signal)));
-    Object.assign(signal, await opening.then((data) => ({ data }), () => ({ number: 0, data: "" })));
+    Object.assign(
+      signal,
+      await opening.then(
+        (data) => ({ data }),
+        () => ({ number: 0, data: "" }),
+      ),
+    );
   }
 }
 
 function apply(record: proto.Record, result: Uint8Array | string | null | undefined): void {
   if (result === undefined) return;
-  if (result === null) return void Object.assign(record, { removed: true, content: new Uint8Array(), extras: undefined });
+  if (result === null)
+    return void Object.assign(record, { removed: true, content: new Uint8Array(), extras: undefined });
   const { thread, call } = record.extras ?? {};
   if (typeof result === "string") {
     (record.edited ?? record).kind = Kind.Encrypted;

@@ -71,17 +71,29 @@ export class SessionEncryption implements api.Encryption {
 
   get files(): FileCipher {
     return {
-      encrypts: async (conversation) => (this.#hasKeys || !!this.#marks.from(conversation)) && this.#isEncryptedOnline(conversation),
+      encrypts: async (conversation) =>
+        (this.#hasKeys || !!this.#marks.from(conversation)) && this.#isEncryptedOnline(conversation),
       encrypt: (requestId, file) => this.#keys.use((keyring) => keyring.encryptFile(requestId, file)),
-      uploaded: (file) => this.#keys.use((keyring) => keyring.uploaded(toBinary(proto.EncryptedFileSchema, create(proto.EncryptedFileSchema, file)))),
+      uploaded: (file) =>
+        this.#keys.use((keyring) =>
+          keyring.uploaded(toBinary(proto.EncryptedFileSchema, create(proto.EncryptedFileSchema, file))),
+        ),
       find: (media) => this.#findFile(media),
-      decrypt: (secret, sealed) => this.#keys.use((_, module) => module.decryptFile(secret, sealed) as Uint8Array<ArrayBuffer>),
+      decrypt: (secret, sealed) =>
+        this.#keys.use((_, module) => module.decryptFile(secret, sealed) as Uint8Array<ArrayBuffer>),
     };
   }
 
   connected(connection: Connection, history: Uint8Array): void {
     Object.assign(this.#keys, { connection, history });
-    const interceptor = new Interceptor(connection, this.replica.owner.user, this.#keys, this.#marks, this.#opener, this);
+    const interceptor = new Interceptor(
+      connection,
+      this.replica.owner.user,
+      this.#keys,
+      this.#marks,
+      this.#opener,
+      this,
+    );
     connection.intercept = (operation, request) => interceptor.call(operation, request);
     this.#isNewConnection = true;
     if (this.#hasKeys) this.#wake();
@@ -103,7 +115,10 @@ export class SessionEncryption implements api.Encryption {
     this.#hasKeys = true;
     if (!isOwn) this.#wake();
     // Only the store can fail here, and that ends the session.
-    this.state().then((state) => this.listener.changed(state, isOwn), () => undefined);
+    this.state().then(
+      (state) => this.listener.changed(state, isOwn),
+      () => undefined,
+    );
   }
 
   async isEncrypted(conversation: Uint8Array): Promise<boolean> {
@@ -233,7 +248,12 @@ export class SessionEncryption implements api.Encryption {
       await this.#keys.use((keyring) => keyring.connected());
       this.#isNewConnection = connection !== this.#keys.connection;
     }
-    const hasMaintained = await this.#keys.use((keyring) => keyring.maintain()).then(() => true, () => false);
+    const hasMaintained = await this.#keys
+      .use((keyring) => keyring.maintain())
+      .then(
+        () => true,
+        () => false,
+      );
     const { status } = await this.state();
     // The records that woke this may not be stored yet.
     await this.replica.submit([]);

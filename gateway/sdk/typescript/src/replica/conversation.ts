@@ -17,7 +17,19 @@ import { fromHex } from "../ids.js";
 import { isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
 import { advanceRow, applyChange, hasLostText, isUnread, mentionsUser } from "./rules.js";
-import { SEQ_MAX, type Span, expiries, quotes, reads, receipts, records, rows, spans, unverified, waiting } from "./tables.js";
+import {
+  SEQ_MAX,
+  type Span,
+  expiries,
+  quotes,
+  reads,
+  receipts,
+  records,
+  rows,
+  spans,
+  unverified,
+  waiting,
+} from "./tables.js";
 import { ThreadIndex } from "./threads.js";
 
 /** The records of a conversation from `fromSeq` to `toSeq`, inclusive. */

@@ -5,7 +5,16 @@
 import { SkeinError } from "../error.js";
 import type { KeyRange, Store, Transaction } from "../store/store.js";
 import { listPending, repairQueue } from "./pending.js";
-import { EVERY_KEY, type Owner, encrypted, gatewayLists, lostMessages, owners, signInCounts, tokens } from "./tables.js";
+import {
+  EVERY_KEY,
+  type Owner,
+  encrypted,
+  gatewayLists,
+  lostMessages,
+  owners,
+  signInCounts,
+  tokens,
+} from "./tables.js";
 
 const under = (prefix: string): KeyRange => ({ from: `${prefix}/`, to: `${prefix}0` });
 

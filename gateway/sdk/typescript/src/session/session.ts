@@ -81,7 +81,9 @@ interface SavedState {
 
 /** What a tab tells the others that share its store. They hear everything else from the server. */
 type Notice =
-  { type: "queue"; discardedId: number | undefined } | { type: "expired"; ranges: RecordRange[] } | { type: "owner" | "keys" };
+  | { type: "queue"; discardedId: number | undefined }
+  | { type: "expired"; ranges: RecordRange[] }
+  | { type: "owner" | "keys" };
 
 /** A device that is signed in. It stays connected, keeps its store in sync, and sends the offline queue. */
 export class Session {
@@ -597,7 +599,8 @@ export class Session {
 
   #disconnectParts(): void {
     const background = [this.#housekeeper, this.#auditor, this.#verifier, this.#lostMessages];
-    for (const part of [this.#encryption, this.#receiver, this.#sender, this.#rooms, ...background]) part.disconnected();
+    for (const part of [this.#encryption, this.#receiver, this.#sender, this.#rooms, ...background])
+      part.disconnected();
   }
 
   #end(error?: SkeinError): Promise<void> {
@@ -633,6 +636,9 @@ async function readSavedState(transaction: Transaction, signIn: SignIn, deviceId
   const staleRows = new Set(stored.map((span) => span.conversation));
   for (const row of listed) staleRows.delete(toHex(row.conversation));
   const unknownPeers = await findUnknownPeers(transaction, listed);
-  const [cursor, encryption] = await Promise.all([cursors.get(transaction, ["session"]), readSavedEncryption(transaction)]);
+  const [cursor, encryption] = await Promise.all([
+    cursors.get(transaction, ["session"]),
+    readSavedEncryption(transaction),
+  ]);
   return { ...claim, cursor, spans: stored, staleRows, unknownPeers, encryption };
 }

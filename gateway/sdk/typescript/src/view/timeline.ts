@@ -7,7 +7,7 @@ import { type ReadonlySignal, computed, effect, signal } from "@preact/signals-c
 import { SkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
-import { isMessage, targetOf, threadOf } from "../records.js";
+import { isMessage, targetOf, threadOf, unreadableOf } from "../records.js";
 import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
 import type { HistoryPage, HistoryQuery } from "../replica/queries.js";
@@ -86,6 +86,11 @@ export class Timeline {
       session.on("update", (message) => isHere(message) && this.change((slice) => this.applyUpdate(slice, message))),
       session.on("remove", (range) => isHere(range) && this.change((slice) => this.applyRemoval(slice, range))),
       session.on("reset", () => this.jumpToNewest()),
+      // Only stored messages open by themselves.
+      session.on(
+        "encryption",
+        ({ status }) => status === "ready" && this.slice.peek()?.rows.some(isWaiting) && this.jumpToNewest(),
+      ),
       effect(() => this.scheduleExpiry()),
       view.connection.subscribe(() => this.retry()),
       view.connection.subscribe(() => this.summaries.resume()),
@@ -339,10 +344,15 @@ function dropNewest(slice: Slice): Slice {
 }
 
 /** After a long absence, the session can find a recall or an edit whose own record the server no longer has. */
+function isWaiting(row: proto.Record): boolean {
+  return unreadableOf(row) === "waiting";
+}
+
 function replaceRow(slice: Slice, message: proto.Record): Slice {
   const countEdits = (record: proto.Record) => record.changes?.edits ?? 0;
   const update = (row: proto.Record) => {
     if (message.removed || countEdits(message) > countEdits(row)) return message;
+    if (isWaiting(row) && countEdits(message) === countEdits(row)) return message;
     // The same version of a reply loses its quote's text when the quoted message is removed.
     return countEdits(message) === countEdits(row) && !row.removed ? { ...row, extras: message.extras } : row;
   };

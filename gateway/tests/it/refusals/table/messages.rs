@@ -356,15 +356,15 @@ pub const TABLE: &[Refusals] = &[
         ],
     ),
     ("keys.account", &[("boss", "{}", Code::NoSuchUser)]),
-    ("keys.enroll", &[("ada", "{}", Code::BadField), ("boss", "{}", Code::NoSuchUser)]),
+    ("keys.enroll", &[("ada", "{}", Code::BadField), ("boss", "{}", Code::NotAllowed)]),
     (
         "keys.bind",
         &[
-            ("ada", r#"{"enrolled": "$nothing"}"#, Code::StaleKey),
-            ("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser),
+            ("ada", r#"{"enrolled": "$sixteen"}"#, Code::StaleKey),
+            ("boss", r#"{"enrolled": "$sixteen"}"#, Code::NotAllowed),
         ],
     ),
-    ("keys.remove", &[("boss", r#"{"enrolled": "$nothing"}"#, Code::NoSuchUser)]),
+    ("keys.remove", &[("boss", r#"{"enrolled": "$sixteen"}"#, Code::NoSuchUser)]),
     ("keys.get", &[("ada", r#"{"users": $too_many_users}"#, Code::TooMany)]),
     (
         "keys.roster",
@@ -378,7 +378,7 @@ pub const TABLE: &[Refusals] = &[
     ("keys.commit", &[("ada", r#"{"conversation": "$group"}"#, Code::BadField)]),
     (
         "keys.ask",
-        &[("ada", r#"{"conversation": "$group", "key": "$nothing", "excluded": $too_many_members}"#, Code::TooMany)],
+        &[("ada", r#"{"conversation": "$group", "key": "$sixteen", "excluded": $too_many_members}"#, Code::TooMany)],
     ),
     ("keys.share", &[("ada", r#"{"conversation": "$group", "data": {"pieces": 99}}"#, Code::TooLong)]),
     ("keys.log", &[]),

@@ -649,4 +649,18 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "sequencer/state/tests/it/state/encryption.rs",
         "only_an_admin_of_a_small_and_closed_group_can_encrypt_it",
     ),
+    (
+        &[Code::NotAllowed],
+        "conversation.draft",
+        "an encrypted conversation",
+        "gateway/tests/it/encryption.rs",
+        "a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the_members_of_its_time",
+    ),
+    (
+        &[Code::RateLimited],
+        "group.approve",
+        "an encrypted group",
+        "gateway/tests/it/encryption.rs",
+        "a_user_cannot_keep_changing_a_groups_keys_by_joining",
+    ),
 ];

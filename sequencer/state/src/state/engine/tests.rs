@@ -20,7 +20,7 @@ use crate::row::*;
 use crate::state::{OutboxRow, Rebuild, ShardState, StateSource};
 use crate::{BatchBuilder, Command, Effect, Level, Outcome, Redaction};
 
-const DIGEST: u128 = 0x4389_7697_d683_4d74_2411_a422_396c_e851;
+const DIGEST: u128 = 0x695f_b55f_9d7c_dfcc_e6f4_63fd_4abb_1c6e;
 /// The digest of the same state in release 0.3.0, which lacks the later kinds of row.
 const DIGEST_0_3: u128 = 0x5ae4_5410_87e8_255b_8f5e_b8ba_3998_5634;
 

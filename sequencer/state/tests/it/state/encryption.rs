@@ -11,24 +11,16 @@ use super::log::{Log, START_MS, change, edit, id_at, refused};
 fn only_an_admin_of_a_small_and_closed_group_can_encrypt_it() {
     let mut log = Log::new();
     log.upgrade(Level::ELEVENTH);
-    let large = log.group(1, &Vec::from_iter(2..=251));
+    let large = log.group(1, &Vec::from_iter(1..=251));
     assert_eq!(change_keys(&mut log, large, 1, KeysChange::Encrypt), refused(Refusal::LimitReached));
     let settings = [
-        (GroupEdited::Set(Box::default()), 2, Refusal::NotAllowed),
-        (
-            GroupEdited::Set(Box::new(GroupSet { admins_post: Some(true), ..GroupSet::default() })),
-            2,
-            Refusal::AdminsPost,
-        ),
+        (GroupEdited::Set(GroupSet::default()), 2, Refusal::NotAllowed),
+        (GroupEdited::Set(GroupSet { admins_post: Some(true), ..GroupSet::default() }), 2, Refusal::AdminsPost),
         (GroupEdited::Muted { user: UserId(2), until: TimeMs(1 << 50) }, 2, Refusal::Muted),
-        (
-            GroupEdited::Set(Box::new(GroupSet { shows_history: Some(true), ..GroupSet::default() })),
-            1,
-            Refusal::CannotEncrypt,
-        ),
+        (GroupEdited::Set(GroupSet { shows_history: Some(true), ..GroupSet::default() }), 1, Refusal::CannotEncrypt),
     ];
     for (number, (setting, author, refusal)) in (2..).zip(settings) {
-        let group = log.group(number, &[2]);
+        let group = log.group(number, &[1, 2]);
         log.one(edit(group, 1, setting, id_at(START_MS, 100 + number)));
         assert_eq!(change_keys(&mut log, group, author, KeysChange::Encrypt), refused(refusal));
     }
@@ -38,9 +30,9 @@ fn only_an_admin_of_a_small_and_closed_group_can_encrypt_it() {
 fn a_commit_follows_only_a_change_and_neither_a_restore_nor_the_departure_of_an_author() {
     let mut log = Log::new();
     log.upgrade(Level::ELEVENTH);
-    let group = log.group(1, &[2, 3, 4]);
+    let group = log.group(1, &[1, 2, 3, 4]);
     change_keys(&mut log, group, 1, KeysChange::Encrypt);
-    let kick = |log: &mut Log, user| log.stored(change(group, 1, &[], &[user], id_at(START_MS, 100 + user)));
+    let kick = |log: &mut Log, user| log.one(change(group, 1, &[], &[user], id_at(START_MS, 100 + user)));
     let (stale, commit, restart) = (refused(Refusal::StaleKey), false, true);
     assert_eq!(
         [commit, restart, commit].map(|kind| add_entry(&mut log, group, 1, kind)),

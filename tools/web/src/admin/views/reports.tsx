@@ -170,7 +170,9 @@ function Content({ item, files }: { item: ReportedItem; files: ReportedFile[] })
     <>
       {item.decrypted && (
         <Status tone={item.decrypted.verified ? "good" : "warning"}>
-          {item.decrypted.verified ? "Verified: its sender signed it" : "Not verified: the reporter may have made it up"}
+          {item.decrypted.verified
+            ? "Verified: its sender signed it"
+            : "Not verified: the reporter may have made it up"}
         </Status>
       )}
       <LongText text={item.message ? describeMessage(item.message) : item.text} />

@@ -29,14 +29,26 @@ export function EncryptionSettings({ row }: Props) {
     if (inGroup ? !canManage(conversations.group(row)) : people.isBot(row.peer)) return null;
     return (
       <Section>
-        <RowButton icon={Lock} label={t().encryptChat} onClick={open(() => <EncryptDialog row={row} />)} />
+        <RowButton
+          icon={Lock}
+          label={t().encryptChat}
+          onClick={open(() => (
+            <EncryptDialog row={row} />
+          ))}
+        />
       </Section>
     );
   }
   return (
     <Section title={t().encrypted}>
       {inGroup || row.peer === me ? (
-        <RowButton icon={ShieldCheck} label={t().whoCanRead} onClick={open(() => <ReadersDialog row={row} />)} />
+        <RowButton
+          icon={ShieldCheck}
+          label={t().whoCanRead}
+          onClick={open(() => (
+            <ReadersDialog row={row} />
+          ))}
+        />
       ) : (
         <RowButton icon={ShieldCheck} label={t().safetyNumber} onClick={() => showSafetyNumber(row.peer)} />
       )}

@@ -25,9 +25,7 @@ export function SetUpDialog({ next }: { next: () => ComponentChildren }) {
   if (state?.status === "ready" || state?.status === "recovering") return <>{next()}</>;
   return (
     <Dialog title={t().encryption}>
-      <div class="form">
-        {state ? <p>{t().encryptionForbidden}</p> : status}
-      </div>
+      <div class="form">{state ? <p>{t().encryptionForbidden}</p> : status}</div>
     </Dialog>
   );
 }
@@ -154,5 +152,8 @@ function Buttons({ busy, other, onOther }: { busy: boolean; other: string; onOth
 /** A key's alphabet has no letters that look like 0 or 1. */
 function normalize(key: string): string {
   const characters = key.normalize("NFKC").toUpperCase();
-  return characters.replace(/O/g, "0").replace(/[IL]/g, "1").replace(/[^\p{L}\p{N}]/gu, "");
+  return characters
+    .replace(/O/g, "0")
+    .replace(/[IL]/g, "1")
+    .replace(/[^\p{L}\p{N}]/gu, "");
 }
