@@ -1,7 +1,7 @@
 # Build from the repository's root:
 #
 #   docker build -f tools/deploy/docker/Dockerfile --build-arg SKEIN_COMMIT=$(git rev-parse --short=12 HEAD) -t skein:0.4.0 .
-FROM rust:1.95-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 ARG SKEIN_COMMIT=unknown

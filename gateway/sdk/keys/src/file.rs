@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use aes_gcm::aead::stream::{NewStream, StreamBE32, StreamPrimitive};
+use aead_stream::{NewStream, StreamBE32, StreamPrimitive};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use sha2::{Digest, Sha256};
 use skein_ids::ClientMsgId;

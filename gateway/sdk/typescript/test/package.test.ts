@@ -33,14 +33,8 @@ test("the README's quickstart has at most 20 lines, and runs from the packed pac
   assert.equal(stdout, "bob received: hello\n");
 });
 
-test("the README's bot needs the SQLite driver, and answers each message once across a restart", async (context) => {
+test("the README's bot answers each message once across a restart", async (context) => {
   await saveExample("bot.mjs");
-  await assert.rejects(run("node", ["bot.mjs"], { cwd, env }), /run `npm install libsql`/);
-  const { devDependencies } = JSON.parse(await readFile("package.json", "utf8")) as {
-    devDependencies: { libsql: string };
-  };
-  await install(`libsql@${devDependencies.libsql}`);
-
   const carol = await node.connect({ tokens: await login(node.url, { name: "carol", password: "carol-demo" }) });
   const { conversation } = await carol.call("conversation.open", { name: "shop" });
   for (const order of ["tea", "milk"]) {

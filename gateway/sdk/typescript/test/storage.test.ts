@@ -5,8 +5,8 @@ import { randomBytes } from "node:crypto";
 import { mkdtemp, readFile, readdir, rm, stat, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
 import { after, test } from "node:test";
-import Database from "libsql";
 import { type HttpRequest, Kind, MemoryStore, type Session, type Store, textOf } from "skein-client";
 import { SqliteStore } from "skein-client/sqlite";
 import { barePlatform } from "./support/bare.js";
@@ -51,7 +51,7 @@ test("the SQLite store keeps the contract of a store, in a file that only its ow
 test("a file that is not a store is refused and left alone", async () => {
   const [text, foreign] = [join(directory, "text"), join(directory, "foreign")];
   await writeFile(text, "not a database ".repeat(100));
-  new Database(foreign).exec("CREATE TABLE entries (key, value)");
+  new DatabaseSync(foreign).exec("CREATE TABLE entries (key, value)");
   const before = await readFiles("foreign");
   await assert.rejects(SqliteStore.open(text), { code: "store_failed", message: /cannot open .*not a database/ });
   await assert.rejects(SqliteStore.open(foreign), /another program's database/);

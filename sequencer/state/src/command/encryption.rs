@@ -20,6 +20,7 @@ use crate::row::{Credential, DeviceKeys};
 /// A command about an account's devices, applied on the shard that stores the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
+#[expect(clippy::large_enum_variant, reason = "a command holds it in a box")]
 pub enum DeviceStep {
     /// Adds a device, and binds it to the session. A new identity needs its `recovery` device, and if the account has
     /// another one, `replaces`.

@@ -59,6 +59,7 @@ pub enum Place {
 /// What an SDK makes of a record.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
+#[expect(clippy::large_enum_variant, reason = "nearly all records are messages, the large variant")]
 pub enum Opened {
     /// It has no content to decrypt.
     Unchanged,

@@ -20,7 +20,10 @@ impl Record {
     /// Returns why this message or edit cannot be shown, if it is encrypted and has not opened. A message that has opened has
     /// its real kind. Only a `store::Client` with the feature `encryption` opens messages.
     pub fn unreadable(&self) -> Option<Unreadable> {
-        (self.content_kind() == RecordKind::ENCRYPTED && !self.removed).then(|| match self.extras.extra.as_str() {
+        if self.content_kind() != RecordKind::ENCRYPTED || self.removed {
+            return None;
+        }
+        Some(match self.extras.extra.as_str() {
             "earlier_identity" => Unreadable::EarlierIdentity,
             "rejected" => Unreadable::Rejected,
             _ => Unreadable::Waiting,

@@ -6,7 +6,7 @@
 // Invariant: at every moment, the store's path names either the damaged file or its complete replacement.
 
 import { copyFile, open, rename, rm, stat, writeFile } from "node:fs/promises";
-import type Libsql from "libsql";
+import { DatabaseSync } from "node:sqlite";
 import type { KeyRange } from "./store.js";
 
 /** "Skts", which marks the file as this package's. */
@@ -17,7 +17,7 @@ const MAGIC = "SQLite format 3\0";
 const DAMAGED_COPY_MS_MAX = 7 * 24 * 3600_000;
 
 /** The keys of the table `own`. They are part of the schema: another list needs a migration. */
-const OWN_KEYS: KeyRange[] = ["account", "app", "counter", "file", "lost", "pending"].map((name) => ({
+const OWN_KEYS: KeyRange[] = ["account", "app", "counter", "encrypted", "file", "lost", "pending"].map((name) => ({
   from: `${name}/`,
   to: `${name}0`,
 }));
@@ -42,24 +42,21 @@ const SCHEMA = `
   PRAGMA user_version = 1;
   COMMIT;`;
 
-interface Row {
-  key: ArrayBuffer;
-  value: ArrayBuffer;
-}
+/** SQLITE_CORRUPT and SQLITE_NOTADB. */
+const CORRUPTION_CODES = [11, 26];
+
+export type Row = Record<"key" | "value", Uint8Array>;
 
 export class SqliteFile {
   readonly #damagedPath: string;
 
   /** `path` is absolute, because the driver would take some other names for URLs. */
-  constructor(
-    private readonly Database: typeof Libsql,
-    private readonly path: string,
-  ) {
+  constructor(private readonly path: string) {
     this.#damagedPath = `${path}.damaged`;
   }
 
   /** Opens the file or creates it, and leaves another program's database untouched. */
-  async open(): Promise<Libsql.Database> {
+  async open(): Promise<DatabaseSync> {
     const copy = await stat(this.#damagedPath).catch(() => undefined);
     if (copy && Date.now() - copy.mtimeMs > DAMAGED_COPY_MS_MAX) await this.deleteDamaged();
     return this.#connect(this.path);
@@ -82,7 +79,7 @@ export class SqliteFile {
     try {
       const insert = replacement.prepare("INSERT OR IGNORE INTO own VALUES (?, ?)");
       replacement.exec("BEGIN");
-      for (const { key, value } of this.#salvage()) insert.run([Buffer.from(key), Buffer.from(value)]);
+      for (const { key, value } of this.#salvage()) insert.run(key, value);
       replacement.exec("COMMIT");
     } finally {
       replacement.close();
@@ -100,15 +97,13 @@ export class SqliteFile {
   }
 
   /** Only its owner can read a new file, because it holds the tokens. */
-  async #connect(path: string): Promise<Libsql.Database> {
+  async #connect(path: string): Promise<DatabaseSync> {
     await writeFile(path, "", { flag: "a", mode: 0o600 });
-    const database = new this.Database(path);
+    const database = new DatabaseSync(path);
     try {
       prepare(database);
       return database;
     } catch (error) {
-      // The driver keeps the file open, and with it the lock, until its statements are collected.
-      if (database.inTransaction) database.exec("ROLLBACK");
       database.close();
       throw error;
     }
@@ -116,8 +111,9 @@ export class SqliteFile {
 
   /** Reads each entry on its own through the index or, if that is the damaged part, the table as a whole. */
   *#salvage(): Generator<Row> {
-    const database = new this.Database(this.path);
-    const read = (sql: string, ...values: Buffer[]) => unlessDamaged(() => database.prepare(sql).all(values) as Row[]);
+    const database = new DatabaseSync(this.path, { defensive: false });
+    const read = (sql: string, ...values: Uint8Array[]) =>
+      unlessDamaged(() => database.prepare(sql).all(...values) as Row[]);
     try {
       // With this, SQLite reads a file that has lost its end.
       unlessDamaged(() => database.exec("PRAGMA writable_schema = ON"));
@@ -126,7 +122,7 @@ export class SqliteFile {
       const table = tables === 2 ? "own" : "entries";
       const keys = read(`SELECT key FROM ${table} WHERE ${IS_OWN}`);
       if (!keys) yield* read(`SELECT key, value FROM ${table} NOT INDEXED WHERE ${IS_OWN}`) ?? [];
-      for (const { key } of keys ?? []) yield* read(`SELECT * FROM ${table} WHERE key = ?`, Buffer.from(key)) ?? [];
+      for (const { key } of keys ?? []) yield* read(`SELECT * FROM ${table} WHERE key = ?`, key) ?? [];
     } finally {
       database.close();
     }
@@ -139,7 +135,7 @@ export function isOwnKey(key: string): boolean {
 
 /** Whether the driver threw this error because the file is corrupt. */
 export function isCorruption(error: unknown): boolean {
-  return error instanceof Error && "code" in error && /^SQLITE_(CORRUPT|NOTADB)/.test(String(error.code));
+  return error instanceof Error && "errcode" in error && CORRUPTION_CODES.includes(Number(error.errcode) & 0xff);
 }
 
 /** In big-endian UTF-16, the order of the bytes is that of JavaScript's strings. */
@@ -147,12 +143,12 @@ export function encodeKey(key: string): Buffer {
   return Buffer.from(key, "utf16le").swap16();
 }
 
-export function decodeKey(bytes: ArrayBuffer): string {
+export function decodeKey(bytes: Uint8Array): string {
   return Buffer.from(bytes).swap16().toString("utf16le");
 }
 
-function prepare(database: Libsql.Database): void {
-  const read = (sql: string) => (database.prepare(sql).raw().all() as [number][])[0]?.[0];
+function prepare(database: DatabaseSync): void {
+  const read = (sql: string) => Object.values(database.prepare(sql).get() ?? {})[0];
   const isNew = read("SELECT count(*) FROM sqlite_schema") === 0;
   if (!isNew && read("PRAGMA application_id") !== APPLICATION_ID) throw new Error("it is another program's database");
   database.exec(SETTINGS);

@@ -4,20 +4,20 @@
 // its transaction, so a recalled text is in no file but a damaged one that was set aside before.
 
 import { resolve } from "node:path";
-import type Libsql from "libsql";
+import type { DatabaseSync, StatementSync } from "node:sqlite";
 import { checkType } from "../arguments.js";
 import { SkeinError } from "../error.js";
 import { rebuild } from "../replica/wipe.js";
 import { Serial } from "../serial.js";
-import { SqliteFile, decodeKey, encodeKey, isCorruption, isOwnKey } from "./sqlite-file.js";
+import { type Row, SqliteFile, decodeKey, encodeKey, isCorruption, isOwnKey } from "./sqlite-file.js";
 import type { KeyRange, ScanOptions, Store, Transaction } from "./store.js";
 
 /** Shared by all stores, because SQLite waits for a file's lock by blocking the thread that would release it. */
 const transactions = new Serial();
 
-/** Keeps a user's data across restarts. It needs the package `libsql`. */
+/** Keeps a user's data across restarts. */
 export class SqliteStore implements Store {
-  #open: { database: Libsql.Database; entries: SqliteTransaction } | undefined;
+  #open: { database: DatabaseSync; entries: SqliteTransaction } | undefined;
 
   private constructor(private readonly file: SqliteFile) {}
 
@@ -27,7 +27,7 @@ export class SqliteStore implements Store {
    */
   static async open(path: string): Promise<SqliteStore> {
     checkType(path, "string", "`path`");
-    const store = new SqliteStore(new SqliteFile(await loadDriver(), resolve(path)));
+    const store = new SqliteStore(new SqliteFile(resolve(path)));
     try {
       await transactions
         .run(() => store.#connect())
@@ -53,7 +53,7 @@ export class SqliteStore implements Store {
         return result;
       } catch (cause) {
         // After some errors, such as a full disk, SQLite has rolled back already.
-        if (database.inTransaction) database.exec("ROLLBACK");
+        if (database.isTransaction) database.exec("ROLLBACK");
         throw isCorruption(cause) ? new SkeinError("store_damaged", (cause as Error).message, { cause }) : cause;
       }
     });
@@ -89,10 +89,10 @@ export class SqliteStore implements Store {
 }
 
 class SqliteTransaction implements Transaction {
-  readonly #scans: Record<"forwards" | "backwards", Libsql.Statement>;
-  readonly #tables: Record<"entries" | "own", Record<"get" | "put" | "delete", Libsql.Statement>>;
+  readonly #scans: Record<"forwards" | "backwards", StatementSync>;
+  readonly #tables: Record<"entries" | "own", Record<"get" | "put" | "delete", StatementSync>>;
 
-  constructor(database: Libsql.Database) {
+  constructor(database: DatabaseSync) {
     const range = "WHERE key >= ?1 AND key < ?2";
     // SQLite merges the two indexes, and reads no more rows than the limit needs.
     const scan = `SELECT key, value FROM entries ${range} UNION ALL SELECT key, value FROM own ${range} ORDER BY key`;
@@ -109,36 +109,26 @@ class SqliteTransaction implements Transaction {
   }
 
   get(key: string): Promise<Uint8Array | undefined> {
-    const [row] = this.#tableOf(key).get.all([encodeKey(key)]) as { value: ArrayBuffer }[];
-    return Promise.resolve(row && new Uint8Array(row.value));
+    return Promise.resolve((this.#tableOf(key).get.get(encodeKey(key)) as Row | undefined)?.value);
   }
 
   scan({ from, to }: KeyRange, { reverse, limit = Infinity }: ScanOptions = {}): Promise<[string, Uint8Array][]> {
     const statement = reverse ? this.#scans.backwards : this.#scans.forwards;
-    const rows = statement.all([encodeKey(from), encodeKey(to), Math.min(limit, Number.MAX_SAFE_INTEGER)]);
-    const entries = rows as { key: ArrayBuffer; value: ArrayBuffer }[];
-    return Promise.resolve(entries.map(({ key, value }) => [decodeKey(key), new Uint8Array(value)]));
+    const rows = statement.all(encodeKey(from), encodeKey(to), Math.min(limit, Number.MAX_SAFE_INTEGER)) as Row[];
+    return Promise.resolve(rows.map(({ key, value }) => [decodeKey(key), value]));
   }
 
   put(key: string, value: Uint8Array): void {
-    this.#tableOf(key).put.run([encodeKey(key), Buffer.from(value.buffer, value.byteOffset, value.length)]);
+    this.#tableOf(key).put.run(encodeKey(key), value);
   }
 
   delete(keys: string | KeyRange): void {
     const { from, to } = typeof keys === "string" ? { from: keys, to: `${keys}\0` } : keys;
     const tables = typeof keys === "string" ? [this.#tableOf(keys)] : Object.values(this.#tables);
-    for (const table of tables) table.delete.run([encodeKey(from), encodeKey(to)]);
+    for (const table of tables) table.delete.run(encodeKey(from), encodeKey(to));
   }
 
   #tableOf(key: string) {
     return isOwnKey(key) ? this.#tables.own : this.#tables.entries;
-  }
-}
-
-async function loadDriver(): Promise<typeof Libsql> {
-  try {
-    return (await import("libsql")).default;
-  } catch (cause) {
-    throw new SkeinError("store_failed", "SqliteStore needs the package libsql: run `npm install libsql`", { cause });
   }
 }

@@ -1,4 +1,4 @@
-// The WebSocket of Node. Unlike the standard class, `ws` exists in Node 20 and reveals the parts of a message.
+// The WebSocket of Node. Unlike the standard class, `ws` reveals the parts of a message.
 
 import NodeWebSocket from "ws";
 import type { OpenSocket } from "../platform/platform.js";
