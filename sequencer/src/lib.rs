@@ -133,6 +133,8 @@ pub use rpc::TrafficCounter;
 #[doc(hidden)]
 pub use rpc::codec::fuzz as peer_fuzz;
 pub use rpc::codec::query::Freshness;
+#[doc(hidden)]
+pub use rpc::crypto_provider;
 pub use rpc::{
     Admission, Answers, ClusterNode, FounderPolicy, FoundingServer, JoinError, JoinRequest, Joined, LinkCall,
     LinkChannel, LinkHandler, MOVE_BYTES_PER_SECOND, NodeLevel, PeerList, PeerTls, Peering, Register, StorePeers,

@@ -106,7 +106,7 @@ enum Command {
 /// Runs the command given on this process's command line. `version` is the text that `--version` prints.
 pub fn run(version: &'static str) -> std::process::ExitCode {
     // Install the crypto provider before any use of TLS. `ring` is the only provider in this build.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = sequencer::crypto_provider().install_default();
     open_files::raise_limit();
     let matches = variables::with_unusable_env_ignored(command().version(version)).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());

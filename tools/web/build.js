@@ -8,6 +8,7 @@ import { createHash } from "node:crypto";
 import { appendFile, copyFile, readdir, readFile } from "node:fs/promises";
 import { basename, join, resolve } from "node:path";
 import process from "node:process";
+import { fileURLToPath } from "node:url";
 
 const root = import.meta.dirname;
 const outdir = resolve(process.argv[2] ?? root, "dist");
@@ -40,7 +41,7 @@ await buildScript("src/lazy/markdown.ts", join(outdir, "markdown.js"));
 await buildScript("src/lazy/emoji.ts", join(outdir, "emoji.js"), { EMOJI: JSON.stringify(await listEmoji()) });
 await appendFile(join(outdir, "emoji.js"), await listLicences(["node_modules/emojibase-data"]));
 await buildScript("src/lazy/keys.ts", join(outdir, "keys.js"));
-await copyFile(new URL(import.meta.resolve("skein-client/keys.wasm")), join(outdir, "keys.wasm"));
+await copyFile(fileURLToPath(import.meta.resolve("skein-client/keys.wasm")), join(outdir, "keys.wasm"));
 for (const name of ["app.webmanifest", "icon-192.png", "icon-512.png"])
   await copyFile(join(root, "src", name), join(outdir, name));
 

@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn an_endless_line_and_endless_blank_lines_are_refused() {
-        for byte in [b'x', b'\n'] {
+        for byte in *b"x\n" {
             let mut lines = Lines::data(BufReader::new(io::repeat(byte)), 1000);
             assert_eq!(lines.advance().unwrap_err().kind(), ErrorKind::FileTooLarge);
         }

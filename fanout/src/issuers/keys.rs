@@ -81,7 +81,7 @@ impl PublishedKey {
             ("OKP", "Ed25519") => (&[EdDSA], DecodingKey::from_ed_components(&self.x), 32..=32),
             ("oct", _) if origin == Origin::File && !self.alg.is_empty() => {
                 let secret = URL_SAFE_NO_PAD.decode(self.k.trim_end_matches('=')).ok()?;
-                (&[HS256, HS384, HS512], Ok(DecodingKey::from_secret(&secret)), SECRET_BYTES_MIN..=usize::MAX)
+                (&[HS256, HS384, HS512], DecodingKey::from_secret(&secret), SECRET_BYTES_MIN..=usize::MAX)
             }
             _ => return None,
         };

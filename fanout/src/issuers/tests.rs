@@ -136,7 +136,7 @@ async fn a_token_with_a_wrong_audience_time_or_signature_is_refused() {
     };
     assert!(world.accepts_token(&changed("aud", json!(["another", "skein-web"]))).await);
     assert!(world.accepts_token(&changed("exp", json!(now as f64 - 29.5))).await, "clocks differ");
-    let secret = EncodingKey::from_secret(ours.public_jwk()["x"].as_str().unwrap().as_bytes());
+    let secret = EncodingKey::from_secret(ours.public_jwk()["x"].as_str().unwrap().as_bytes()).unwrap();
     let shared = Signer { id: "d", algorithm: Algorithm::HS256, key: secret };
     let critical = Header { crit: Some(vec!["b64".into()]), kid: Some("d".into()), ..Header::new(ours.algorithm) };
     let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());
@@ -192,7 +192,7 @@ async fn each_refusal_has_a_cause_that_names_the_remedy() {
 #[tokio::test]
 async fn a_shared_secret_is_taken_from_a_file_but_never_from_a_server() {
     let secret = [7; 32];
-    let signer = Signer { id: "s", algorithm: Algorithm::HS256, key: EncodingKey::from_secret(&secret) };
+    let signer = Signer { id: "s", algorithm: Algorithm::HS256, key: EncodingKey::from_secret(&secret).unwrap() };
     let key = json!({ "kty": "oct", "kid": "s", "alg": "HS256", "k": URL_SAFE_NO_PAD.encode(secret) });
     let world = start_mock_issuer(&[]).await;
     *world.published.lock() = vec![key.clone()];

@@ -209,7 +209,7 @@ pub(crate) mod tests {
                 })
                 .collect();
             let mut intervals: Vec<(u64, Option<u64>)> =
-                ends.chunks_exact(2).map(|pair| (pair[0], Some(pair[1]))).collect();
+                ends.as_chunks().0.iter().map(|&[join, end]| (join, Some(end))).collect();
             if open {
                 intervals.push((at + 1, None));
             }

@@ -210,7 +210,7 @@ pub(super) async fn prefetch_subscription_state(
     Subscription { user, cursor, bodies, .. }: Subscription,
 ) {
     let places = shard.look_in_memory(|state, _| state.places_of(user)).unwrap_or_default();
-    for some in places.chunks_exact(PREFETCHES_PER_YIELD) {
+    for some in places.as_chunks::<PREFETCHES_PER_YIELD>().0 {
         shard.look_in_memory(|state, held| {
             for &id in some {
                 let news =

@@ -37,7 +37,7 @@ struct MockReceiver {
 
 impl Post for MockReceiver {
     fn post(&self, body: Bytes) -> BoxFuture<'_, Pushed> {
-        let refuses = self.refuses.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let refuses = self.refuses.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         let said = match refuses {
             Ok(_) => self.refusal.clone(),
             Err(_) => {

@@ -213,11 +213,7 @@ fn parse_as_type_of_default(default: &Value, text: &str) -> Value {
     if let (Value::Bool(..), Some(flag)) = (default, environment::parse_boolean(text)) {
         return Value::from(flag);
     }
-    // figment mixes up character and byte offsets, and panics on an escape after a non-ASCII character. Treat such
-    // input as a plain string.
-    let is_text = text.contains('\\') && !text.is_ascii();
-    let parsed: Value =
-        if is_text { Value::from(text) } else { text.parse().unwrap_or_else(|infallible| match infallible {}) };
+    let Ok(parsed) = text.parse::<Value>();
     match (default.as_array(), parsed.as_array()) {
         (Some(_), None) => {
             Value::from(text.split(',').map(str::trim).filter(|item| !item.is_empty()).collect::<Vec<_>>())
@@ -302,9 +298,9 @@ fn value_to_text(value: &Value) -> String {
 
 fn bad_value_error(figment: &Figment, error: figment::Error) -> ConfigError {
     let key = error.path.join(".");
-    let origin = match &error.metadata {
-        Some(metadata) => describe_source(metadata),
-        None => origin_of(figment, &key),
+    let origin = match error.origins() {
+        [origin] => describe_source(&origin.metadata),
+        _ => origin_of(figment, &key),
     };
     ConfigError::BadValue { key, origin, why: collapse_whitespace(&error.kind.to_string()) }
 }

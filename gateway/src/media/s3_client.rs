@@ -41,7 +41,7 @@ impl S3Client {
             BucketUrl::new(&config.s3.endpoint, &config.s3.bucket).map_err(io::Error::other)?;
         let signer = Signer { region: config.s3.region.clone(), endpoint: origin, path };
         // The HTTP client below uses the process's default crypto provider, and fails if none has been installed.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = sequencer::crypto_provider().install_default();
         let ca_file = Some(config.s3_ca_file.as_path()).filter(|file| !file.as_os_str().is_empty());
         let roots = ca_file.map(read_certificates).transpose()?.into_iter().flatten();
         let options = ClientOptions::new().with_connect_timeout(CONNECT_TIMEOUT).with_timeout(RESPONSE_TIMEOUT);

@@ -11,7 +11,7 @@ use skein_keys::{Device, DeviceId, Header, KeyId, RecoveryKey};
 
 use crate::raw::{Raw, create_group, new_id, register, start, start_with, text_message};
 
-const PIECE: [u8; 32_768] = [7; 32_768];
+static PIECE: [u8; 32_768] = [7; 32_768];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the_members_of_its_time() {

@@ -234,7 +234,7 @@ async fn with_a_certificate_the_client_port_speaks_tls_and_nothing_else() {
 
 /// Returns the bytes of a TLS `ClientHello`.
 fn tls_hello() -> Vec<u8> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(sequencer::crypto_provider());
     let builder =
         rustls::ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
     let config = builder.unwrap().with_root_certificates(rustls::RootCertStore::empty()).with_no_client_auth();

@@ -75,7 +75,7 @@ pub use requests::Answers;
 pub(crate) use requests::{NODE_IS_STARTING, RequestHandler};
 pub use segments::MOVE_BYTES_PER_SECOND;
 pub(crate) use server::RpcServer;
-pub use tls::PeerTls;
+pub use tls::{PeerTls, crypto_provider};
 pub use traffic::TrafficCounter;
 
 /// Maximum RPC message size. A Raft append carries about 1 MiB of entries, or a single larger entry, and every entry is

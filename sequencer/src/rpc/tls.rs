@@ -56,7 +56,7 @@ impl TlsSettings {
         let (roots, certificates) = (Arc::new(roots), parse_certificates("the node's certificate", cert)?);
         let private = PrivateKeyDer::from_pem_slice(key)
             .map_err(|_| certificate_error("the node's key is not a PEM-encoded private key"))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let callers = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider).build();
         let callers = callers.map_err(|error| certificate_error(error.to_string()))?;
         let client = client_config(roots.clone(), certificates.clone(), private.clone_key());
@@ -124,7 +124,7 @@ impl PeerTls {
     pub fn check_own_name(&self, name: &str) -> Result<()> {
         let is_no_name = |error| certificate_error(format!("{name}: {error}"));
         let server_name = ServerName::try_from(name.to_owned()).map_err(|error| is_no_name(error.to_string()))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let settings = self.current_settings();
         let verifier = WebPkiServerVerifier::builder_with_provider(settings.roots.clone(), provider).build();
         let verifier = verifier.map_err(|error| certificate_error(error.to_string()))?;
@@ -152,7 +152,7 @@ impl PeerTls {
         let settings = self.current_settings();
         let (own, between) = settings.leaf_and_intermediates()?;
         let own = ParsedCertificate::try_from(own).map_err(|error| unusable_certificate_error(&error))?;
-        let algorithms = rustls::crypto::ring::default_provider().signature_verification_algorithms.all;
+        let algorithms = crypto_provider().signature_verification_algorithms.all;
         verify_server_cert_signed_by_trust_anchor(&own, &settings.roots, between, UnixTime::now(), algorithms)
             .map_err(|error| unusable_certificate_error(&error))
     }
@@ -236,7 +236,7 @@ fn client_config(
     certificates: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> std::result::Result<ClientConfig, rustls::Error> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
     let mut config = builder.with_root_certificates(roots).with_client_auth_cert(certificates, key)?;
     config.alpn_protocols.push(b"h2".to_vec());
@@ -248,7 +248,7 @@ fn server_config(
     certificates: Vec<CertificateDer<'static>>,
     key: PrivateKeyDer<'static>,
 ) -> std::result::Result<ServerConfig, rustls::Error> {
-    let builder = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS13])?;
     let mut config = builder.with_client_cert_verifier(callers).with_single_cert(certificates, key)?;
     config.alpn_protocols.push(b"h2".to_vec());
@@ -271,4 +271,11 @@ fn unusable_certificate_error(error: &rustls::Error) -> Error {
 
 fn certificate_error(what: impl Into<String>) -> Error {
     Error::Certificate { what: what.into() }
+}
+
+/// The algorithms of every TLS connection.
+#[doc(hidden)]
+#[expect(deprecated, reason = "aws-lc, which has post-quantum algorithms, needs more build tools")]
+pub fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
 }

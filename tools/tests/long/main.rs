@@ -27,6 +27,7 @@ mod cluster_restore;
 mod cluster_settings;
 mod demo;
 mod dev_cluster;
+mod encryption;
 mod erasure_cluster;
 mod erasure_coverage;
 mod format_v1;

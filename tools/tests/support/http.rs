@@ -74,7 +74,7 @@ pub fn self_signed_server(ca_file: &Path) -> Arc<ServerConfig> {
     let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
     std::fs::write(ca_file, made.cert.pem()).unwrap();
     let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-    let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let tls = ServerConfig::builder_with_provider(Arc::new(sequencer::crypto_provider()));
     let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     Arc::new(tls.with_single_cert(vec![made.cert.der().clone()], key).unwrap())
 }

@@ -185,7 +185,7 @@ impl Caller {
 }
 
 pub(super) fn client_builder(roots: &Path, http: Http, within: Duration) -> Result<ClientBuilder, String> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(sequencer::crypto_provider());
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
     let builder = builder.map_err(|error| error.to_string())?;
     let builder = match roots.as_os_str().is_empty() {

@@ -125,7 +125,7 @@ impl MockServer {
         let ca_file = dir.path().join("ca.pem");
         std::fs::write(&ca_file, made.cert.pem()).unwrap();
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let tls = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = ServerConfig::builder_with_provider(Arc::new(sequencer::crypto_provider()));
         let tls = tls.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let mut tls = tls.with_single_cert(vec![made.cert.der().clone()], key).unwrap();
         tls.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

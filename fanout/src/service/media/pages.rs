@@ -167,7 +167,7 @@ impl Media {
     pub(super) async fn make_room_for_reference(&self, media: MediaId) -> Result<(), RequestError> {
         let shard = self.core.sequencer.owner_of_media(media);
         let row =
-            shard.read_linearizable(|state| Some(state.media(media)?.pages).filter(|_| state.level() >= Level::EIGHTH));
+            shard.read_linearizable(|state| (state.level() >= Level::EIGHTH).then_some(state.media(media)?.pages));
         let Some(page) = row.await? else { return Ok(()) };
         self.execute_media_command(MediaStep::PageOut { media, page }).await
     }

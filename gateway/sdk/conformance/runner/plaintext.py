@@ -100,5 +100,7 @@ def read_files(paths: Iterable[Path]) -> bytes:
 
 def holds(content: bytes, word: str) -> bool:
     """Also finds the word in base64, at each of its three alignments."""
-    encoded = (base64.b64encode(bytes(shift) + word.encode())[shift * 2 : (shift + len(word)) * 4 // 3] for shift in range(3))
+    encoded = (
+        base64.b64encode(bytes(shift) + word.encode())[shift * 2 : (shift + len(word)) * 4 // 3] for shift in range(3)
+    )
     return any(form in content for form in [word.encode(), *encoded])

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use rustls::client::WantsClientCert;
-use rustls::crypto::ring::default_provider;
 use rustls::{CertificateError, ClientConfig, ConfigBuilder, RootCertStore, SupportedProtocolVersion, WantsVerifier};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
@@ -137,7 +136,7 @@ pub(crate) fn transfer_config(more: &[CertificateDer<'static>]) -> Result<Client
 }
 
 fn config_builder(versions: &[&'static SupportedProtocolVersion]) -> Result<BuilderWithoutRoots, String> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::new(crypto_provider()));
     builder.with_protocol_versions(versions).map_err(|error| error.to_string())
 }
 
@@ -195,6 +194,12 @@ fn describe_certificate_error(error: &CertificateError) -> String {
     }
 }
 
+/// The algorithms of every TLS connection.
+#[expect(deprecated, reason = "aws-lc, which has post-quantum algorithms, needs more build tools")]
+fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 #[cfg(test)]
 mod tests {
     use rustls::ServerConfig;
@@ -207,7 +212,7 @@ mod tests {
     /// Whether a client with `config` trusts a server with the certificate and key that `Authority::issue` returned.
     async fn trusts(config: ClientConfig, [_, certificate, key]: &[String; 3]) -> bool {
         let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
-        let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let builder = ServerConfig::builder_with_provider(Arc::new(crypto_provider()));
         let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let server = builder.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
         let (near, far) = tokio::io::duplex(64 << 10);

@@ -11,7 +11,7 @@ import { SkeinError, fromRefusal, toSkeinError } from "./error.js";
 import { Flags, type Frame, FrameReader, encodeFrame } from "./frame.js";
 import { ErrorSchema } from "./generated/client_pb.js";
 import { operations } from "./generated/tables.js";
-import { type Operation, type Push, type Reply, type Request, decodePush, decodeVerbatim } from "./operations.js";
+import { type Operation, type Push, type Reply, type Request, decodePush } from "./operations.js";
 import type { OpenSocket, Socket } from "./platform/platform.js";
 import { Alarm, monotonicMs } from "./timing.js";
 
@@ -88,7 +88,7 @@ export class Connection {
   async callAsIs<O extends Operation>(operation: O, request: Request<O>): Promise<Reply<O>> {
     const row = operations[operation];
     const body = await this.#exchange(row.number, toBinary(row.request, create(row.request, request as never)));
-    return decodeVerbatim(row.reply, body) as Reply<O>;
+    return fromBinary(row.reply, body) as Reply<O>;
   }
 
   /** Like `callAsIs`, with both bodies encoded. */
@@ -96,7 +96,7 @@ export class Connection {
     return this.#exchange(operations[operation].number, body);
   }
 
-  close(reason: SkeinError = new SkeinError("closed", "the client closed the connection")): void {
+  close(reason = new SkeinError("closed", "the client closed the connection")): void {
     if (this.#closeReason) return;
     this.#closeReason = reason;
     this.#watchdog.set();

@@ -1,10 +1,8 @@
 // The request and reply types of every operation, derived from the generated tables.
 
-import { type DescMessage, type MessageInitShape, type MessageShape, create, fromBinary } from "@bufbuild/protobuf";
-import { configureTextEncoding, getTextEncoding } from "@bufbuild/protobuf/wire";
+import { type MessageInitShape, type MessageShape, create, fromBinary } from "@bufbuild/protobuf";
 import { checkType, toMessage } from "./arguments.js";
 import { operations, pushes } from "./generated/tables.js";
-import { decodeUtf8 } from "./platform/utf8.js";
 
 /** The name of an operation, such as `group.create`. */
 export type Operation = keyof typeof operations;
@@ -23,21 +21,7 @@ const pushNames = new Map<number, PushName>(
 /** Decodes a push, unless it is newer than this client. */
 export function decodePush(operation: number, body: Uint8Array): Push | undefined {
   const name = pushNames.get(operation);
-  return name && ({ name, body: decodeVerbatim(pushes[name].body, body) } as Push);
-}
-
-/**
- * Like `fromBinary`, but keeps a U+FEFF at the start of a string, which the server's byte offsets count. The library's
- * decoder is global, so the app gets its own back.
- */
-export function decodeVerbatim<D extends DescMessage>(schema: D, bytes: Uint8Array): MessageShape<D> {
-  const encoding = getTextEncoding();
-  configureTextEncoding({ ...encoding, decodeUtf8 });
-  try {
-    return fromBinary(schema, bytes);
-  } finally {
-    configureTextEncoding(encoding);
-  }
+  return name && ({ name, body: fromBinary(pushes[name].body, body) } as Push);
 }
 
 /** Checks an operation and a request from the app, and returns a copy of the request. */

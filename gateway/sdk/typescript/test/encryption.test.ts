@@ -34,9 +34,9 @@ test("messages, edits, threads and files open on a peer, and on a new device onc
   const arrival = next(alice, "message", ({ sender }) => sender === bob.user.id);
   const files = [{ data: Buffer.from("mackerel"), name: "herring.txt", type: "text/plain" }];
   await bob.enqueue(conversation, { content: "pilchard", files, extras: { thread: seqId } });
-  const [media] = (await arrival).extras?.media ?? [];
-  assert.equal(await (await alice.download(media!)).text(), "mackerel");
-  assert.equal((await alice.encryption.file(media!))?.name, "herring.txt");
+  const [media = 0n] = (await arrival).extras?.media ?? [];
+  assert.equal(await (await alice.download(media)).text(), "mackerel");
+  assert.equal((await alice.encryption.file(media))?.name, "herring.txt");
   assert.equal((await alice.call("media.get", { media })).name, "");
   assert.deepEqual((await bob.thread(conversation, seqId)).records.map(textOf), ["pilchard"]);
   await assert.rejects(bob.call("conversation.draft", { conversation, text: "leak" }), { code: "not_allowed" });

@@ -115,8 +115,8 @@ export interface InitOutput {
     readonly keyring_signedMessage: (a: number, b: number, c: number, d: bigint) => any;
     readonly keyring_state: (a: number) => any;
     readonly keyring_uploaded: (a: number, b: number, c: number) => any;
-    readonly wasm_bindgen__convert__closures_____invoke__h42d22c0d1c45988d: (a: number, b: number, c: any, d: any) => void;
-    readonly wasm_bindgen__convert__closures_____invoke__h9e408df74e171bac: (a: number, b: number, c: any) => [number, number];
+    readonly wasm_bindgen__convert__closures_____invoke__h36309a1721d73c1f: (a: number, b: number, c: any, d: any) => void;
+    readonly wasm_bindgen__convert__closures_____invoke__h61d2d179b48ca2a6: (a: number, b: number, c: any) => [number, number];
     readonly __wbindgen_malloc: (a: number, b: number) => number;
     readonly __wbindgen_realloc: (a: number, b: number, c: number, d: number) => number;
     readonly __wbindgen_free: (a: number, b: number, c: number) => void;

@@ -180,7 +180,7 @@ fn the_public_key_is_not_accepted_as_a_shared_secret() {
     let f = fixture();
     let header =
         Header { typ: Some("skein-access+jwt".into()), kid: Some(f.token_key.id()), ..Header::new(Algorithm::HS256) };
-    let secret = EncodingKey::from_secret(f.token_key.key.verifying_key().as_bytes());
+    let secret = EncodingKey::from_secret(f.token_key.key.verifying_key().as_bytes()).unwrap();
     let token = jsonwebtoken::encode(&header, &good_claims(), &secret).unwrap();
     assert_eq!(f.ring.verify_access(&token, NOW), Err(TokenError));
 }

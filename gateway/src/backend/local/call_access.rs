@@ -72,7 +72,9 @@ impl CallAccessSigner {
     ) -> Result<CallAccess, RequestError> {
         let unset =
             || RequestError::new(Code::NotAllowed, "this server has no calls in groups: calls.livekit_url is not set");
-        let key = EncodingKey::from_secret(self.livekit_secret.as_ref().ok_or_else(unset)?.reveal().as_bytes());
+        let key =
+            self.livekit_secret.as_ref().and_then(|secret| EncodingKey::from_secret(secret.reveal().as_bytes()).ok());
+        let key = key.ok_or_else(unset)?;
         let (Participant { user, name, may_speak }, room, expires) =
             (member, group.to_string(), self.expiry_seconds(now));
         let claims = json!({

@@ -142,7 +142,7 @@ async fn handle_api_call(calls: &ApiState, name: &str, request: Request) -> Resu
     }
     // A request that checks a password releases its concurrency permit here. Such requests wait in their own bounded
     // queues, and their responses are small.
-    let place = Some(place).filter(|_| !requires_password_hashing(operation));
+    let place = (!requires_password_hashing(operation)).then_some(place);
     json_response(operation, run_rate_limited(calls, request, place).await?, charge)
 }
 

@@ -52,7 +52,7 @@ pub fn server_config_and_chain(
     let chain = read_chain(cert)?;
     let private = PrivateKeyDer::from_pem_slice(&read_pem("a private key", key)?);
     let private = private.map_err(|error| unreadable_pem_error("a private key", key, &error))?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(sequencer::crypto_provider());
     let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&rustls::version::TLS13]);
     let builder = builder.map_err(|error| unusable(error.to_string()))?.with_no_client_auth();
     let ticketer = Arc::new(TicketCipher::from_private_key(&private));
@@ -140,7 +140,7 @@ mod tests {
     fn client(files: &CertificateFiles, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
         let mut roots = RootCertStore::empty();
         roots.add(files.der.clone()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(sequencer::crypto_provider());
         let config = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[version]).unwrap();
         Arc::new(config.with_root_certificates(roots).with_no_client_auth())
     }

@@ -97,7 +97,7 @@ impl Raw {
     pub async fn connect_tls(node: &Node, cert: rustls_pki_types::CertificateDer<'static>) -> Raw {
         let mut roots = rustls::RootCertStore::empty();
         roots.add(cert).unwrap();
-        let provider = std::sync::Arc::new(rustls::crypto::ring::default_provider());
+        let provider = std::sync::Arc::new(sequencer::crypto_provider());
         let config =
             rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
         let config = config.with_root_certificates(roots).with_no_client_auth();

@@ -30,7 +30,7 @@ async fn start_with_certificate(dir: &Path, change: fn(&mut Config)) -> (Node, C
 async fn connect_tls(node: &Node, certificate: &CertificateDer<'static>, protocol: &str) -> TlsStream<TcpStream> {
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate.clone()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(sequencer::crypto_provider());
     let builder = rustls::ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![protocol.as_bytes().to_vec()];
@@ -120,7 +120,7 @@ async fn a_proxy_header_comes_before_tls_and_only_https_can_allow_tls_1_2() {
     .await;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(sequencer::crypto_provider()));
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS12]).unwrap().with_root_certificates(roots);
     let connector = tokio_rustls::TlsConnector::from(Arc::new(builder.with_no_client_auth()));
     let connect = async |address: SocketAddr, header: &str| {

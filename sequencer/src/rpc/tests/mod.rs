@@ -129,7 +129,7 @@ async fn the_handshake_fails_without_a_client_certificate() {
     let mut roots = RootCertStore::empty();
     let [ca, ..] = authority.issue("nobody");
     roots.add(CertificateDer::from_pem_slice(ca.as_bytes()).unwrap()).unwrap();
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(crate::crypto_provider()));
     let builder = builder.with_protocol_versions(&[&rustls::version::TLS13]).unwrap();
     let config = Arc::new(builder.with_root_certificates(roots).with_no_client_auth());
     let socket = TcpStream::connect(&called.address).await.unwrap();

@@ -101,7 +101,7 @@ impl ChildCopy {
     ) -> Result<T> {
         let copy = self.clone();
         let guarded = move || {
-            let _running = copy.parent.core.sealing().building.read_recursive();
+            let _running = copy.parent.core.sealing().building.read();
             (!copy.parent.is_stopped()).then(|| CpuTimeCounter::new("merge").measure(|| work(&copy)))
         };
         runtime::blocking(guarded).await.ok().flatten().ok_or(logstore::Error::Cancelled)?

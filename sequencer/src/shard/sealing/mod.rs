@@ -48,7 +48,7 @@ use std::time::Duration;
 
 use logstore::SegmentSet;
 use logstore::id::LogIndex;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::{Mutex, RecursiveRwLock};
 use tokio::sync::{Notify, oneshot};
 
 use crate::Error;
@@ -90,7 +90,7 @@ pub(crate) struct SealingTracker {
     /// whether from journal entries or by a merge. It is held in exclusive (write) mode while another replica's
     /// segments are installed. Shared requests do not queue behind a waiting exclusive request: a merge holds the lock
     /// while it waits for new segments, and building those needs the lock too.
-    pub(crate) building: RwLock<()>,
+    pub(crate) building: RecursiveRwLock<()>,
     /// The number of tasks waiting to write-lock `building`. While it is nonzero, merges cancel themselves.
     awaited: AtomicUsize,
     /// The index of the shard's last log entry that the journal has synced to disk.
@@ -157,7 +157,7 @@ impl SealingTracker {
         SealingTracker {
             progress: Mutex::new(progress),
             publishing: Mutex::new(()),
-            building: RwLock::new(()),
+            building: RecursiveRwLock::new(()),
             awaited: AtomicUsize::new(0),
             synced: AtomicU64::new(0),
             copied_upto: AtomicU64::new(0),

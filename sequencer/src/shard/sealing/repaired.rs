@@ -38,7 +38,7 @@ pub(crate) fn publish_repaired_segment(
 /// Rewrites the manifest file from memory if it is corrupt or missing, and returns what was wrong with it. This blocks
 /// the calling thread.
 pub(crate) fn rewrite_manifest_if_corrupt(core: &ShardCore, journal: &Journal) -> logstore::Result<Option<String>> {
-    let _nobody_installs = core.sealing().building.read_recursive();
+    let _nobody_installs = core.sealing().building.read();
     let _one_at_a_time = core.sealing().publishing.lock();
     if core.is_stopped() {
         // The manifest of a stopped replica may have been deleted on purpose.

@@ -114,7 +114,7 @@ pub(super) fn build_segment_for_seal(
     frozen: &PendingSeal,
     bytes_per_second: u64,
 ) -> Result<()> {
-    let _nobody_installs = core.sealing().building.read_recursive();
+    let _nobody_installs = core.sealing().building.read();
     let (sealed, is_held) = {
         let records = &core.read().1;
         (records.sealed().clone(), records.frozen(frozen.generation).is_some())

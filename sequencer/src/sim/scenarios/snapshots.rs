@@ -24,7 +24,7 @@ const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 /// Registers user names continuously. Each registration sends a cross-shard message from the name's shard to the
 /// account's shard, which sends one back.
 async fn register_names_forever(open: Arc<RunningNodes>, client: u128) {
-    for number in 1.. {
+    for number in 1..u128::MAX {
         let (name, request) = (format!("user {client} {number}"), ClientMsgId(client << 32 | number));
         let home = name_home(&name);
         let command = Command::ClaimName { name, looks: Vec::new(), seed: AccountSeed::default(), request };

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use logstore::id::ShardId;
 use logstore::io::DataFile;
 use parking_lot::Mutex;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// redb's page size. It reads and writes multiples of this.
@@ -127,7 +127,7 @@ impl PageFile {
         }
         let mut skip = skip;
         let mut rest = out;
-        for (slot, number) in slots.chunks_exact(HASHED_PAGE_BYTES).zip(page..) {
+        for (slot, number) in slots.as_chunks::<HASHED_PAGE_BYTES>().0.iter().zip(page..) {
             let bytes = &verify_checksum(slot, number).ok_or_else(|| page_checksum_error(number))?[skip..];
             let (now, later) = rest.split_at_mut(bytes.len().min(rest.len()));
             now.copy_from_slice(&bytes[..now.len()]);
@@ -142,7 +142,7 @@ impl PageFile {
             return Err(io::Error::new(ErrorKind::InvalidInput, "cannot write a partial page to the state store file"));
         }
         let mut slots = Vec::with_capacity(data.len() / PAGE_BYTES * HASHED_PAGE_BYTES);
-        for (page, number) in data.chunks_exact(PAGE_BYTES).zip(offset / PAGE_BYTES as u64..) {
+        for (page, number) in data.as_chunks::<PAGE_BYTES>().0.iter().zip(offset / PAGE_BYTES as u64..) {
             slots.extend_from_slice(page);
             slots.extend_from_slice(&xxh3_64_with_seed(page, number).to_le_bytes());
         }
@@ -188,11 +188,11 @@ impl PageFile {
 }
 
 impl StorageBackend for PageFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.head.lock().length)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         {
             let head = self.head.lock();
             let end = offset.checked_add(out.len() as u64).filter(|end| *end <= head.length);
@@ -208,19 +208,21 @@ impl StorageBackend for PageFile {
             return Err(io::Error::new(
                 ErrorKind::InvalidInput,
                 "cannot read across the header boundary of the state store file",
-            ));
+            )
+            .into());
         }
-        self.read_pages(offset, out)
+        Ok(self.read_pages(offset, out)?)
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
         let head = &mut *self.head.lock();
         head.check_not_failed()?;
         if !length.is_multiple_of(PAGE_BYTES as u64) {
             return Err(io::Error::new(
                 ErrorKind::InvalidInput,
                 "the length of the state store file must be a multiple of the page size",
-            ));
+            )
+            .into());
         }
         if length > head.length {
             self.grow(head, length)?;
@@ -229,15 +231,15 @@ impl StorageBackend for PageFile {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let head = &mut *self.head.lock();
         head.check_not_failed()?;
         let result = self.sync(head);
         head.failed = result.is_err();
-        result
+        Ok(result?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let head = &mut *self.head.lock();
         head.check_not_failed()?;
         match offset.checked_add(data.len() as u64) {
@@ -246,11 +248,12 @@ impl StorageBackend for PageFile {
                 head.changed = true;
                 Ok(())
             }
-            Some(end) if offset >= PAGE_BYTES as u64 && end <= head.length => self.write_pages(offset, data),
+            Some(end) if offset >= PAGE_BYTES as u64 && end <= head.length => Ok(self.write_pages(offset, data)?),
             _ => Err(io::Error::new(
                 ErrorKind::InvalidInput,
                 "cannot write across the header boundary or beyond the end of the state store file",
-            )),
+            )
+            .into()),
         }
     }
 }

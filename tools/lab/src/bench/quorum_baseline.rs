@@ -251,8 +251,7 @@ impl FollowerConnection {
         }
         let whole = self.heard.len() / 8 * 8;
         let counts = self.heard.drain(..whole).collect::<Vec<u8>>();
-        let count = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("each chunk is exactly 8 bytes"));
-        self.synced += counts.chunks_exact(8).map(count).sum::<u64>();
+        self.synced += counts.as_chunks().0.iter().copied().map(u64::from_le_bytes).sum::<u64>();
         Ok(())
     }
 }

@@ -259,7 +259,12 @@ mod tests {
         for seed in 0..20 {
             let plan = plan(&plan_options(seed, 100, 3, &kinds)).unwrap();
             assert!(plan.len() > 15, "{}", plan.len());
-            assert!(plan.chunks_exact(3).all(|turns| kinds.iter().all(|kind| turns.iter().any(|i| i.kind == *kind))));
+            assert!(
+                plan.as_chunks::<3>()
+                    .0
+                    .iter()
+                    .all(|turns| kinds.iter().all(|kind| turns.iter().any(|i| i.kind == *kind)))
+            );
         }
     }
 

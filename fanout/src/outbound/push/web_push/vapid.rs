@@ -7,7 +7,7 @@ use bytes::Bytes;
 use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use logstore::id::TimeMs;
 use p256::SecretKey;
-use p256::elliptic_curve::sec1::ToEncodedPoint;
+use p256::elliptic_curve::sec1::ToSec1Point;
 use p256::pkcs8::{DecodePrivateKey, EncodePrivateKey, LineEnding};
 use parking_lot::Mutex;
 use reqwest::Url;
@@ -53,7 +53,7 @@ impl Signer {
         }
         Ok(Signer {
             key: EncodingKey::from_ec_der(der.as_bytes()),
-            public_key: Bytes::copy_from_slice(key.public_key().to_encoded_point(false).as_bytes()),
+            public_key: Bytes::copy_from_slice(key.public_key().to_sec1_point(false).as_bytes()),
             subject: subject.into(),
         })
     }

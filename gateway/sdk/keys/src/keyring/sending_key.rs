@@ -85,7 +85,10 @@ impl<H: Host> Keyring<H> {
         let mut listed = self.list_devices(conversation).await?;
         if !listed.roster.devices.contains(&device.id()) {
             self.refresh().await?;
-            return Err(refusal(Code::StaleKey, "the roster is from before this device's enrolment, or it was removed"));
+            return Err(refusal(
+                Code::StaleKey,
+                "the roster is from before this device's enrolment, or it was removed",
+            ));
         }
         self.sync(conversation).await?;
         for id in listed.reply.valid.clone().iter().rev().map(|id| KeyId(id_of(id))) {

@@ -129,7 +129,7 @@ impl BreakingLink {
         let carried_bytes = Arc::new(AtomicU64::new(0));
         let counter = carried_bytes.clone();
         let task = tokio::spawn(async move {
-            for connection in 0.. {
+            for connection in 0..usize::MAX {
                 let client = listener.accept().await.unwrap().0;
                 tokio::spawn(relay(client, target.clone(), budget(connection), counter.clone()));
             }

@@ -2,12 +2,12 @@
 //
 // Invariant: pushes keep their order. Those behind one that waits for a key wait too, and are dropped with the connection.
 
-import { create, toBinary } from "@bufbuild/protobuf";
+import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import type { Connection } from "../connection.js";
 import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
-import { type Push, decodeVerbatim } from "../operations.js";
+import { type Push } from "../operations.js";
 import { Kind, unreadableOf } from "../records.js";
 import { StoredConversation } from "../replica/conversation.js";
 import type { Replica } from "../replica/replica.js";
@@ -146,7 +146,7 @@ function apply(record: proto.Record, result: Uint8Array | string | null | undefi
     record.extras = create(proto.ExtrasSchema, { extra: result, thread });
     return;
   }
-  const { kind, content, extras } = decodeVerbatim(proto.PayloadSchema, result);
+  const { kind, content, extras } = fromBinary(proto.PayloadSchema, result);
   (record.edited ?? record).kind = kind;
   record.content = content;
   record.extras = (thread ?? call) ? { ...(extras ?? create(proto.ExtrasSchema)), thread, call } : extras;

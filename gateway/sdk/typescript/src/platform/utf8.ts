@@ -13,6 +13,7 @@ const LONE_SURROGATES = /[\ud800-\udfff]/gu;
 const CHARACTERS = /%[cd].%[89ab].|%e.(%[89ab].){1,2}|%f.(%[89ab].){1,3}|%../g;
 
 if (!encoder || !decoder) {
+  // eslint-disable-next-line @typescript-eslint/no-deprecated -- Its replacement would add globals to the app.
   configureTextEncoding({
     encodeUtf8,
     decodeUtf8: (bytes, isStrict) => (isStrict ? decodeURIComponent(toPercent(bytes)) : decodeUtf8(bytes)),

@@ -54,7 +54,7 @@ export class Table<T> {
     return bytes && this.#decode(bytes);
   }
 
-  async scan(transaction: Transaction, range: KeyRange = this.under([]), options?: ScanOptions): Promise<T[]> {
+  async scan(transaction: Transaction, range = this.under([]), options?: ScanOptions): Promise<T[]> {
     return (await transaction.scan(range, options)).map(([, bytes]) => this.#decode(bytes));
   }
 

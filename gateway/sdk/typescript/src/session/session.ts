@@ -120,7 +120,8 @@ export class Session {
     const platform = resolvePlatform(options);
     const urls = socketUrls(options.url);
     const { store, fetchTokens } = options;
-    const provider = fetchTokens ? withTimeLimit(fetchTokens, options.fetchTokensTimeoutMs ?? undefined) : undefined;
+    const timeoutMs = isSet(options.fetchTokensTimeoutMs) ? options.fetchTokensTimeoutMs : undefined;
+    const provider = fetchTokens ? withTimeLimit(fetchTokens, timeoutMs) : undefined;
     const signIn = await findSignIn(options, provider);
     const deviceId = uuid7(Date.now(), platform.randomBytes);
     const saved = await transactOrRebuild(store, "readwrite", (writer) => readSavedState(writer, signIn, deviceId));

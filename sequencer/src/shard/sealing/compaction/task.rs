@@ -163,7 +163,7 @@ impl MergeJob {
     /// Builds and publishes the merged segment. Returns the previous manifest.
     pub(in crate::shard::sealing) fn merge(&mut self, span: &MergedSpan) -> Result<Manifest> {
         let MergeJob { core, journal, turn, pacer } = self;
-        let _nobody_installs = core.sealing().building.read_recursive();
+        let _nobody_installs = core.sealing().building.read();
         let set = core.read().1.sealed().clone();
         let mut pace = |bytes| yield_and_throttle(turn, pacer, bytes);
         let plan = merge::build_merge_plan(&set, span)?;
@@ -191,7 +191,7 @@ impl MergeJob {
 
     fn try_update_store(&mut self, before: &Manifest) -> Result<()> {
         let MergeJob { core, journal, turn, pacer } = self;
-        let _nobody_installs = core.sealing().building.read_recursive();
+        let _nobody_installs = core.sealing().building.read();
         let set = core.read().1.sealed().clone();
         let mut pace = |bytes| yield_and_throttle(turn, pacer, bytes);
         let mark =

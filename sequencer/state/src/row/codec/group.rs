@@ -218,8 +218,7 @@ pub(crate) fn read_membership(bytes: &[u8]) -> Result<MembershipBody, Malformed>
 
 fn read_counted_users(f: &mut Fields<'_>, count: usize) -> Result<Vec<UserId>, Malformed> {
     let bytes = f.take(count.saturating_mul(8), "as many user ids as the membership record's counts state")?;
-    let user = |id: &[u8]| UserId(u64::from_le_bytes(id.try_into().expect("each chunk is 8 bytes long")));
-    Ok(bytes.chunks_exact(8).map(user).collect())
+    Ok(bytes.as_chunks().0.iter().map(|id| UserId(u64::from_le_bytes(*id))).collect())
 }
 
 fn read_ban_change(f: &mut Fields<'_>) -> Result<BanChange, Malformed> {

@@ -48,7 +48,7 @@ impl ConversationRow {
 
 #[inline(never)]
 fn check_envelope(keys: &Encryption, kind: RecordKind, body: &[u8], history: HistoryId) -> Result<(), Refusal> {
-    let envelope = Some(extras::split(kind, body).1).filter(|_| kind.plain() == RecordKind::ENCRYPTED);
+    let envelope = (kind.plain() == RecordKind::ENCRYPTED).then(|| extras::split(kind, body).1);
     let key = envelope.and_then(|envelope| KeyId::of_envelope(envelope).ok()).ok_or(Refusal::Encrypted)?;
     if keys.valid_keys(history).any(|valid| valid == key) { Ok(()) } else { Err(Refusal::StaleKey) }
 }
