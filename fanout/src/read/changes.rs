@@ -2,8 +2,8 @@
 //!
 //! Invariants:
 //!
-//! - A current member sees a message's newest version, even if it was edited while they were not a member. A former
-//!   member sees the version from when they last left.
+//! - A current member sees a message's newest version, even if it was edited while they were not a member, unless it is
+//!   encrypted. A former member sees the version from when they last left.
 //! - Reaction counts are visible only to current members and watchers.
 //! - A watcher learns nothing of a message from before the opening, from a quote of it or from its reactions.
 //! - A reader who cannot see a message cannot learn its content from an edit or reaction record that refers to it.

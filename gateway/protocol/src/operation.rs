@@ -271,7 +271,7 @@ operations! {
         /// Asks the other devices of a conversation for a key whose entry did not open.
         AskForKey = 409, "keys.ask", AskForKey => KeysReply, User, Repeats,
             refuses NoSuchConversation NotAllowed TooMany UnboundDevice RateLimited,
-            limits encrypted_members[AskForKey.excluded] member_key_items encrypted_joins,
+            limits excluded_users[AskForKey.excluded] member_key_items encrypted_joins,
             frame_bounds AskForKey.key,
             handler keys::ask;
         /// Answers an ask for a key. Only the first answer is stored.

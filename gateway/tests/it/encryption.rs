@@ -159,8 +159,13 @@ async fn a_key_log_needs_an_encrypted_conversation_a_member_and_a_moderate_rate(
     let node = start(dir.path()).await;
     let [mut ada, mut ben, mut cam] = Member::enrolled(&node, ["ada", "ben", "cam"]).await;
     let (plain, group) = (create_group(&mut ada.raw, "plain", &[]).await, ada.encrypted_group(&[ben.user]).await);
-    let dan = register(&node, "dan").await.user;
-    assert_eq!(ada.change(Operation::AddMembers, &group, dan).await, Err(Code::NotAllowed));
+    let dan = register(&node, "dan").await;
+    assert_eq!(ada.change(Operation::AddMembers, &group, dan.user).await, Err(Code::NotAllowed));
+    ada.change(Operation::Invite, &group, dan.user).await.unwrap();
+    let answer = proto::AnswerInvitation { conversation: group.clone(), accept: true, request_id: new_id() };
+    let mut invited = Raw::signed_in(&node, &dan.access_token).await;
+    let joined = invited.call::<()>(Operation::AnswerInvitation, &answer).await;
+    assert_eq!(joined.map_err(code_of), Err(Code::NotAllowed));
     ada.change(Operation::RemoveMembers, &group, ben.user).await.unwrap();
 
     assert_eq!(cam.try_key_log(&group).await, [Err(Code::NoSuchConversation); 6]);

@@ -8,16 +8,12 @@
 use ed25519_dalek::SigningKey;
 use skein_ids::UserId;
 
-use crate::Error;
 use crate::primitives::{Fields, VERSION, hash, sign, verify};
+use crate::{DeviceId, Error};
 
 /// The public key of a user's identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Identity(pub [u8; 32]);
-
-/// The hash of a device's credential.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct DeviceId(pub [u8; 16]);
 
 impl DeviceId {
     /// The digest of a set of devices.

@@ -4,13 +4,15 @@
 //! its tests.
 
 mod credential;
+mod device_id;
 mod error;
 mod header;
 mod message;
 #[doc(hidden)]
 pub mod primitives;
 
-pub use credential::{Credential, DeviceId, Identity};
+pub use credential::{Credential, Identity};
+pub use device_id::DeviceId;
 pub use error::Error;
 #[doc(hidden)]
 pub use error::require;

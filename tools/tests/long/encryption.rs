@@ -1,4 +1,4 @@
-//! An encrypted group that format level 11 stored stays readable: on its node, on its device, and in copies.
+//! Encrypted conversations across releases, backups and restores.
 //!
 //! The fixture has the node's `data` and its export, the recovery key of `ben`, and the store of one of his devices.
 
@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use skein_client::store::{Client, Page, RecoveryKey, Store, Updates};
 use skein_client::{ConversationId, Record, SessionOptions};
-use skein_test_support::within_timeout;
+use skein_test_support::{wait_for, within_timeout};
 
 use crate::released_data::{assert_exports, unpack};
 use crate::support::test_node::TestNode;
@@ -33,6 +33,41 @@ fn an_encrypted_group_of_level_11_opens_on_its_device_and_with_the_recovery_key_
         node.run(&[command, &["--data-dir", dir.path().join("data").to_str().unwrap()][..]].concat()).done();
         read_and_write(&TestNode::with(dir, Vec::new()), Store::in_memory().unwrap(), Some(&key));
     }
+}
+
+#[test]
+fn a_device_encrypts_again_what_a_restore_has_made_plain_and_the_command_line_sends_no_text_there() {
+    let (node, runtime, store) =
+        (TestNode::new(), tokio::runtime::Runtime::new().unwrap(), Store::in_memory().unwrap());
+    let start = |node: &TestNode, name: &str, store: &Store| {
+        Client::start(&node.listen, SessionOptions::default(), Arc::new(node.mint(name)), store.clone())
+    };
+    runtime.block_on(async {
+        let ((alice, _alices_updates), (bob, _bobs_updates)) =
+            (start(&node, "alice", &store), start(&node, "bob", &Store::in_memory().unwrap()));
+        for client in [&alice, &bob] {
+            client.wait_until_online().await.unwrap();
+            client.keys().enroll(&RecoveryKey::generate()).await.unwrap();
+        }
+        let chat = alice.open_direct("bob").await.unwrap().conversation;
+        node.save(&node.path("backup"));
+        alice.keys().encrypt(chat).await.unwrap();
+        alice.keys().readers(chat).await.unwrap();
+    });
+
+    let (restored, _) = node.restore(&node.path("backup"), &[]);
+    runtime.block_on(async {
+        let (_alice, _updates) = start(&restored, "alice", &store);
+        let bob = restored.connect_with_token(restored.mint("bob")).await;
+        wait_for("the encryption to return", async || {
+            let chat = bob.open_direct_named("alice").await.unwrap().conversation;
+            bob.ask_if_takes_plaintext(chat).await.err().ok_or("it is plain")
+        })
+        .await;
+    });
+    restored.sign_in("bob");
+    let refusal = restored.run(&["send", "--to", "alice", "anchovy", "--profile", "bob"]).stderr_text();
+    assert!(refusal.contains("would show its text to the server"), "{refusal}");
 }
 
 fn read_and_write(node: &TestNode, store: Store, key: Option<&RecoveryKey>) {

@@ -6,7 +6,11 @@ import type { User } from "./support/user.ts";
 
 const FILE = { name: "route.txt", mimeType: "text/plain", buffer: Buffer.from("north") };
 
-test("two users encrypt their chat, and a new device reads it with the recovery key", async ({ signIn }) => {
+test("two users encrypt their chat, and a new device reads it with the recovery key", async ({
+  server,
+  signIn,
+  visit,
+}) => {
   const [alice, bob] = [await signIn("alice"), await signIn("bob")];
   await alice.page.evaluate(axe.source);
   await alice.startChat("bob");
@@ -55,6 +59,25 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   await expect(phone.message("only for us")).toBeVisible();
   const [download] = await Promise.all([phone.page.waitForEvent("download"), phone.button(/route\.txt/).click()]);
   expect(await readFile(await download.path())).toEqual(FILE.buffer);
+
+  await phone.actOnMessage("the way", "Report message");
+  await phone.dialog.getByRole("combobox", { name: "Reason" }).selectOption({ label: "Fraud or a scam" });
+  await phone.submitDialog("Send report");
+  const { page: admin } = await visit();
+  await admin.goto(`${server.url}/admin`);
+  await admin
+    .getByLabel("Service key")
+    .fill(server.runAsAdmin(["service-key", "create", "ops", "--scope", "operator,reports"]));
+  await admin.keyboard.press("Enter");
+  await admin.getByRole("navigation").getByRole("link", { name: "Reports" }).click();
+  await admin.getByRole("link", { name: "message report 1" }).click();
+  await expect(admin.getByRole("region", { name: "Messages around it" })).toContainText("An encrypted message");
+  await admin.getByRole("button", { name: /route\.txt/ }).click();
+  const [disclosed] = await Promise.all([
+    admin.waitForEvent("download"),
+    admin.getByRole("button", { name: "Save" }).click(),
+  ]);
+  expect(await readFile(await disclosed.path())).toEqual(FILE.buffer);
 
   await bob.openTab("Settings");
   await bob.button("Encryption").click();

@@ -40,6 +40,9 @@ use stored::StoredCall;
 const KEEP_ALIVES_PER_SILENCE: u32 = 6;
 /// Several times a browser's video offer, which has about 6 KB.
 const SIGNAL_BYTES_MAX: usize = FIXED_LIMITS.call_signal_bytes;
+/// The longest signal as an envelope in base64.
+const ENCRYPTED_SIGNAL_BYTES_MAX: usize =
+    (SIGNAL_BYTES_MAX + skein_key_formats::ENVELOPE_OVERHEAD_BYTES).div_ceil(3) * 4;
 
 /// The timeouts of calls.
 #[derive(Clone, Copy, Debug)]
@@ -165,7 +168,7 @@ impl Calls {
 
     /// Keeps a call alive, and relays a signal to the other device once the call is answered.
     pub async fn signal(self: &Arc<Self>, from: Endpoint, signal: CallSignal) -> Result<CallView, RequestError> {
-        check_signal_length(&signal)?;
+        self.check_signal_length(&signal).await?;
         self.core.check_user_rate(&self.signals, require_number(from)?.user, "too many call signals").await?;
         let call = self.read(from.user, signal.conversation, require_seq(signal.seq)?).await?;
         let call = self.keep_alive(from, call).await?;
@@ -175,6 +178,18 @@ impl Calls {
             Err(_) => {}
         }
         Ok(call.view(from))
+    }
+
+    async fn check_signal_length(
+        &self,
+        CallSignal { conversation, data, .. }: &CallSignal,
+    ) -> Result<(), RequestError> {
+        let is_encrypted = |state: &StateView<'_>| state.conversation(*conversation)?.encryption().map(drop);
+        let fits = data.len() <= SIGNAL_BYTES_MAX
+            || (data.len() <= ENCRYPTED_SIGNAL_BYTES_MAX
+                && self.core.shard_of(*conversation).read_linearizable(is_encrypted).await?.is_some());
+        let why = || format!("the signal is too long: at most {SIGNAL_BYTES_MAX} bytes");
+        fits.then_some(()).ok_or_else(|| RequestError::new(Code::TooLong, why()))
     }
 
     /// Cancels, declines or hangs up a call. Without `is_forced`, only its own devices can hang up.
@@ -307,12 +322,6 @@ fn require_number(endpoint: Endpoint) -> Result<Endpoint, RequestError> {
 fn require_seq(seq: SeqId) -> Result<SeqId, RequestError> {
     let missing = || RequestError::new(Code::BadField, "seq_id: must be that of the call's message");
     (seq != SeqId(0)).then_some(seq).ok_or_else(missing)
-}
-
-fn check_signal_length(signal: &CallSignal) -> Result<(), RequestError> {
-    let most = SIGNAL_BYTES_MAX;
-    let too_long = || RequestError::new(Code::TooLong, format!("the signal is too long: at most {most} bytes"));
-    (signal.data.len() <= most).then_some(()).ok_or_else(too_long)
 }
 
 fn call_ended() -> RequestError {

@@ -65,9 +65,9 @@ impl Groups {
         }
         if known.settings.lets_in(user) {
             return match self.add_consenting_members(user, group, vec![user], request).await {
-                // Another of the user's devices joined first. `NotAllowed` proves that the user is now a member,
-                // because a non-member would get `NotMember`.
                 Err(fault) if fault.code == Code::NotAllowed => {
+                    // Another of the user's devices may have joined first.
+                    self.info_for_joining(user, group).await?.role.ok_or(fault)?;
                     self.remember_join_of_member(user, group, request).await.map(|()| (SeqId(0), true))
                 }
                 answer => answer.map(|(seq, joined)| (seq, seq == SeqId(0) || joined == [user])),

@@ -7,6 +7,7 @@ use logstore::id::{ConversationId, UserId};
 use sequencer::state::{Encryption, KeyLogRow, StateView};
 use sequencer::{ItemData, KeysChange, Refusal};
 use skein_key_formats::{DeviceId, Header, KeyId};
+use skein_model::FIXED_LIMITS;
 
 use super::{Keys, KeysCaller, require_member};
 use crate::service::{no_such_conversation, parse_conversation_id};
@@ -76,7 +77,7 @@ impl Keys {
         key: KeyId,
         excluded: Vec<UserId>,
     ) -> Result<(), RequestError> {
-        let most = Encryption::MEMBERS_MAX;
+        let most = FIXED_LIMITS.excluded_users;
         if excluded.len() > most {
             return Err(RequestError::new(Code::TooMany, format!("excluded: at most {most} users")));
         }

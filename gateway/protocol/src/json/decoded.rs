@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn every_message_that_returns_the_content_of_any_kind_decodes_merged_forwards() {
-        for message in schema::messages().filter(|message| message.name() != "Outgoing") {
+        for message in schema::messages().filter(|message| !["Outgoing", "Payload"].contains(&message.name())) {
             let has_content = ["kind", "content"].iter().all(|name| message.get_field_by_name(name).is_some());
             let is_decoded = DecodedField::of(message.name()).any(|field| field.name == "forwarded");
             assert_eq!(is_decoded, has_content, "{}", message.name());

@@ -5,16 +5,14 @@
 use std::fmt;
 
 use ed25519_dalek::SigningKey;
-use openmls::prelude::tls_codec::Serialize;
 use openmls::prelude::{BasicCredential, CredentialWithKey, SignatureScheme};
-use openmls_rust_crypto::MemoryStorage;
 use openmls_traits::signatures::{Signer, SignerError};
 use skein_ids::UserId;
 use skein_key_formats::primitives::{Fields, sign};
 use zeroize::Zeroizing;
 
 use crate::secret::{Secret, derive};
-use crate::{Credential, DeviceId, Error, package};
+use crate::{Credential, DeviceId, Error};
 
 /// A device of this user, with its private keys.
 #[derive(Clone)]
@@ -43,11 +41,6 @@ impl Device {
     /// The device's credential.
     pub fn credential(&self) -> &Credential {
         &self.credential
-    }
-
-    /// The device's key package, which is the same at every call.
-    pub fn package(&self) -> Result<Vec<u8>, Error> {
-        package::build(self, &MemoryStorage::default())?.key_package().tls_serialize_detached().map_err(Error::mls)
     }
 
     /// The signature with which `keys.bind` binds the device to a session.

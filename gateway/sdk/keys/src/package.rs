@@ -46,6 +46,13 @@ impl Package {
     }
 }
 
+impl Device {
+    /// The device's key package, which is the same at every call.
+    pub fn package(&self) -> Result<Vec<u8>, Error> {
+        build(self, &MemoryStorage::default())?.key_package().tls_serialize_detached().map_err(Error::mls)
+    }
+}
+
 /// Builds the device's package, and puts its private keys into `storage`.
 pub(crate) fn build(device: &Device, storage: &MemoryStorage) -> Result<KeyPackageBundle, Error> {
     build_with(device, storage, [device.key_material("init"), device.key_material("leaf")], lifetime())

@@ -54,6 +54,19 @@ test("messages, edits, threads and files open on a peer, and on a new device onc
   await assert.rejects(unable.send(conversation, "leak"), { code: "not_allowed" });
 });
 
+test("a member who has returned sees the edits since, and the version that they had of the others", async () => {
+  const [[alice], [bob]] = await Promise.all([enrolled(), enrolled()]);
+  const { conversation } = await alice.call("group.create", { name: "team", members: [bob.user.id] });
+  await alice.encryption.encrypt(conversation);
+  const [first, second] = [await alice.send(conversation, "one"), await alice.send(conversation, "two")];
+  await shows(bob, conversation, ["one", "two"]);
+  await bob.call("group.leave", { conversation });
+  await alice.call("message.edit", { conversation, seqId: first.seqId, content: Buffer.from("while away") });
+  await alice.call("group.add", { conversation, users: [bob.user.id] });
+  await alice.call("message.edit", { conversation, seqId: second.seqId, content: Buffer.from("since") });
+  await shows(bob, conversation, ["one", "since"]);
+});
+
 test("a session whose user has no encrypted conversation loads nothing", async () => {
   const { alice, bob, conversation } = await node.connectPair({ encryption: () => assert.fail("it was loaded") });
   await Promise.all([alice.send(conversation, "plain"), next(bob, "message")]);

@@ -18,7 +18,7 @@ export interface Host {
 export class Keyring {
     free(): void;
     [Symbol.dispose](): void;
-    connected(): Promise<void>;
+    connected(history: Uint8Array | number[]): Promise<void>;
     devices(): Promise<unknown[]>;
     dismiss(kind: string, user: bigint, conversation: Uint8Array | number[]): Promise<void>;
     /**
@@ -90,7 +90,7 @@ export interface InitOutput {
     readonly __wbg_keyring_free: (a: number, b: number) => void;
     readonly createRecoveryKey: () => [number, number];
     readonly decryptFile: (a: number, b: number, c: number, d: number) => [number, number, number, number];
-    readonly keyring_connected: (a: number) => any;
+    readonly keyring_connected: (a: number, b: number, c: number) => any;
     readonly keyring_devices: (a: number) => any;
     readonly keyring_dismiss: (a: number, b: number, c: number, d: bigint, e: number, f: number) => any;
     readonly keyring_edit: (a: number, b: number, c: number, d: number, e: number) => any;

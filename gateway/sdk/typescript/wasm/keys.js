@@ -15,10 +15,13 @@ export class Keyring {
         wasm.__wbg_keyring_free(ptr, 0);
     }
     /**
+     * @param {Uint8Array | number[]} history
      * @returns {Promise<void>}
      */
-    connected() {
-        const ret = wasm.keyring_connected(this.__wbg_ptr);
+    connected(history) {
+        const ptr0 = passArray8ToWasm0(history, wasm.__wbindgen_malloc);
+        const len0 = WASM_VECTOR_LEN;
+        const ret = wasm.keyring_connected(this.__wbg_ptr, ptr0, len0);
         return ret;
     }
     /**
@@ -629,7 +632,7 @@ function __wbg_get_imports() {
             return ret;
         }, arguments); },
         __wbindgen_generic_0000000000000001: function(arg0, arg1) {
-            // Cast intrinsic for `Closure(Closure { owned: true, function: Function { arguments: [Externref], shim_idx: 67, ret: Result(Unit), inner_ret: Some(Result(Unit)) }, mutable: true }) -> Externref`.
+            // Cast intrinsic for `Closure(Closure { owned: true, function: Function { arguments: [Externref], shim_idx: 70, ret: Result(Unit), inner_ret: Some(Result(Unit)) }, mutable: true }) -> Externref`.
             const ret = makeMutClosure(arg0, arg1, wasm_bindgen__convert__closures_____invoke__h61d2d179b48ca2a6);
             return ret;
         },

@@ -173,7 +173,7 @@ fn values_that_cannot_work_together_are_refused() {
         ("auth.refresh_token_lifetime", "1m"),
         ("before_send.url", "https://example.org"),
         ("before_send.deadline", "1m"),
-        ("before_send.kinds", "[11]"),
+        ("before_send.kinds", "[12]"),
         ("limits.frame_bytes", "1MiB"),
         ("limits.text_bytes", "64KiB"),
         ("limits.batch_messages", "0"),

@@ -109,6 +109,7 @@ fixed_limits! {
     user_enrolments: 20, "enrolments an hour", "rate_limited";
     key_package_bytes: 1024, "bytes", "too_long";
     key_users: 50, "users", "too_many";
+    excluded_users: 250, "users", "too_many";
     key_piece_bytes: 32_768, "bytes", "too_long";
     key_pieces: 128, "pieces", "too_long";
     member_key_entries: 4, "entries between two changes", "limit_reached";

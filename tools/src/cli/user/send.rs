@@ -139,7 +139,7 @@ impl Row for AckRow {
 pub async fn run(mut args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
-    let conversation = args.to.target().open(&signed).await?;
+    let conversation = args.to.target().open_plain(&signed).await?;
     for file in &args.file {
         let (media, _) = media::upload(&signed, &identity.transfers(globals)?, file, conversation, None).await?;
         args.media.push(media.0);

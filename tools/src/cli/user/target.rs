@@ -58,6 +58,13 @@ impl Target {
             None => self.find(signed).await,
         }
     }
+
+    /// Like `open`, but fails if the conversation is encrypted, before the server has seen any text for it.
+    pub(super) async fn open_plain(&self, signed: &Authenticated) -> Result<ConversationId, Failure> {
+        let conversation = self.open(signed).await?;
+        signed.connection.ask_if_takes_plaintext(conversation).await?;
+        Ok(conversation)
+    }
 }
 
 impl OptionalTarget {

@@ -166,10 +166,20 @@ export interface ReportedItem {
   text: string;
   message?: MessageCopy;
   media: string[];
-  decrypted?: { verified: boolean };
+  decrypted?: { verified: boolean; files: DisclosedFile[] };
+}
+
+/** A file of an encrypted message, with the key that the reporter has disclosed. */
+export interface DisclosedFile {
+  media: string;
+  secret: string;
+  name: string;
+  type: string;
+  size: number;
 }
 
 export interface MessageCopy {
+  kind: number;
   sender: string;
   sent_at_ms: number;
   preview: string;

@@ -10,6 +10,7 @@ import { Cache } from "skein-client/view";
 import { baseUrl } from "../base.ts";
 import { hasCode, UserError } from "../errors.ts";
 import { t } from "../i18n/index.ts";
+import { offerDownload } from "../download.ts";
 import { SavedPictures, type Origin } from "./saved-pictures.ts";
 import { parseThumbnailType, type Shape } from "./thumbnails.ts";
 
@@ -132,14 +133,6 @@ export class Media {
       void picture.url.then((url) => URL.revokeObjectURL(url), console.debug);
     }
   }
-}
-
-/** Hands a file to the browser to save. */
-export function offerDownload(content: Blob | string, name: string): void {
-  const href = URL.createObjectURL(new Blob([content], { type: "application/octet-stream" }));
-  Object.assign(document.createElement("a"), { href, download: name }).click();
-  // The browser reads the blob after this function returns, and does not say when it has finished.
-  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }
 
 /** Returns the media id that an `avatar` field names, if it names one. */

@@ -1,6 +1,6 @@
 //! End-to-end encryption. Once a conversation is encrypted, the other methods encrypt and decrypt by themselves.
 
-use skein_client::store::{Keys, RecoveryKey, StoreError};
+use skein_client::store::{Keys, Notice, RecoveryKey, StoreError};
 
 use super::SkeinClient;
 use crate::convert::{parse_conversation, parse_device, parse_position, parse_user};
@@ -74,7 +74,9 @@ impl SkeinClient {
 
     /// Removes a notice that the user has seen. Works offline.
     pub async fn dismiss_encryption_notice(&self, notice: EncryptionNotice) -> Result<(), SkeinError> {
-        let (notice, keys) = (notice.parse()?, self.device.running_client()?.keys());
+        let notice =
+            Notice::new(notice.notice_kind(), parse_user(&notice.user)?, parse_conversation(&notice.conversation)?);
+        let keys = self.device.running_client()?.keys();
         self.device.run(|_| async move { Ok(keys.dismiss(notice).await?) }).await
     }
 

@@ -4,8 +4,6 @@ use skein_client::Unreadable;
 use skein_client::store::{EnrolledDevice, KeysState, KeysStatus, Notice, NoticeKind, Provenance, SafetyNumber};
 
 use super::signed;
-use crate::convert::{parse_conversation, parse_user};
-use crate::error::SkeinError;
 
 /// What an app shows about encryption.
 #[derive(Clone, Debug, PartialEq, Eq, uniffi::Record)]
@@ -111,9 +109,8 @@ impl EncryptionNotice {
         Some(EncryptionNotice { kind, user: user.to_string(), conversation: conversation.to_string() })
     }
 
-    pub(crate) fn parse(&self) -> Result<Notice, SkeinError> {
-        let (_, kind) = NOTICE_KINDS[self.kind as usize];
-        Ok(Notice::new(kind, parse_user(&self.user)?, parse_conversation(&self.conversation)?))
+    pub(crate) fn notice_kind(&self) -> NoticeKind {
+        NOTICE_KINDS[self.kind as usize].1
     }
 }
 

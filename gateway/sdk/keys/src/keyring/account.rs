@@ -75,12 +75,19 @@ impl<H: Host> Keyring<H> {
         Ok(State { status, is_allowed: row.is_allowed == Some(true), notices: self.notices().await? })
     }
 
-    /// Call this on each new connection. It binds the device to the session, so that a sign-out removes it. Without a
-    /// device it makes no request.
-    pub async fn connected(&self) -> Result<(), Failure> {
+    /// Call this on each new connection. It binds the device to the session, so that a sign-out removes it, and encrypts
+    /// again what a restore has made plain. Without a device it makes no request.
+    pub async fn connected(&self, history: &[u8]) -> Result<(), Failure> {
         self.plain.lock().clear();
         let row = self.get(rows::account()).await?;
-        if row.device.is_empty() && row.candidate.is_empty() { Ok(()) } else { self.refresh().await }
+        if row.device.is_empty() && row.candidate.is_empty() {
+            return Ok(());
+        }
+        self.refresh().await?;
+        if row.history != history && self.encrypt_again().await? {
+            without_conflict!(self.store_history(history))?;
+        }
+        Ok(())
     }
 
     /// Asks the server about the account, and updates the state.
@@ -129,7 +136,7 @@ impl<H: Host> Keyring<H> {
         if row.recovery.is_empty() || !row.is_listed {
             return Ok(());
         }
-        let (conversations, is_whole) = self.encrypted_conversations().await?;
+        let (conversations, is_whole) = self.conversations(|row| row.encrypted_from > 0).await?;
         let mut outcome = if is_whole { Ok(()) } else { Err(busy("some conversations cannot be listed now")) };
         for conversation in conversations {
             let _turn = self.take_turn(conversation).await;
@@ -158,6 +165,8 @@ impl<H: Host> Keyring<H> {
         let account = self.account().await?;
         let is_same = account.identity[..] == key.identity(self.user).0;
         if !is_same && !account.identity.is_empty() && replace.is_none() {
+            // Another device may just have set encryption up.
+            self.refresh().await?;
             return Err(refusal(Code::BadCredentials, "this is not the account's recovery key"));
         }
         let mut transaction = self.begin();
@@ -227,14 +236,36 @@ impl<H: Host> Keyring<H> {
         }
     }
 
+    /// Encrypts the conversations that have a key log here, but none on the server, if the user may. Returns whether it
+    /// has seen all.
+    async fn encrypt_again(&self) -> Result<bool, Failure> {
+        let (plain, is_whole) = self.conversations(|row| row.encrypted_from == 0 && row.active).await?;
+        for conversation in plain {
+            if !self.get(rows::log(conversation)).await?.device.is_empty() {
+                ignore_final(self.request_encryption(conversation).await)?;
+            }
+        }
+        Ok(is_whole)
+    }
+
+    async fn store_history(&self, history: &[u8]) -> Result<(), Failure> {
+        let mut transaction = self.begin();
+        let row = AccountRow { history: history.into(), ..transaction.get(rows::account()).await? };
+        transaction.put(rows::account(), &row);
+        transaction.commit().await
+    }
+
     /// Also returns whether every slot could be read.
-    async fn encrypted_conversations(&self) -> Result<(Vec<ConversationId>, bool), Failure> {
+    async fn conversations(
+        &self,
+        is_wanted: fn(&&proto::Conversation) -> bool,
+    ) -> Result<(Vec<ConversationId>, bool), Failure> {
         let (mut found, mut is_whole) = (Vec::new(), true);
         let mut request = proto::ListConversations { with_left: true, ..Default::default() };
         loop {
             let page: proto::ConversationList = self.call(Operation::ListConversations, &request).await?;
-            let encrypted = page.conversations.iter().filter(|row| row.encrypted_from > 0);
-            found.extend(encrypted.map(|row| ConversationId::from_bytes(id_of(&row.conversation))));
+            let wanted = page.conversations.iter().filter(is_wanted);
+            found.extend(wanted.map(|row| ConversationId::from_bytes(id_of(&row.conversation))));
             is_whole &= page.missing_slots.is_empty();
             request.after = page.next_after;
             if request.after.is_empty() {

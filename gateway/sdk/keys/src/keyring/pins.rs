@@ -170,6 +170,20 @@ impl<H: Host> Transaction<'_, H> {
         Ok(())
     }
 
+    /// Pins the users of a key whom the device sees for the first time, so that it notices a change even of one who never writes.
+    pub(super) async fn pin_strangers(&mut self, key: &Key) -> Result<(), Failure> {
+        let seen = key.pins();
+        self.load(seen.keys().map(|user| rows::pin(*user).0).collect()).await?;
+        for (user, seen) in seen {
+            let mut row = self.get(rows::pin(user)).await?;
+            if row.pin().is_none() {
+                row.set(&seen);
+                self.put(rows::pin(user), &row);
+            }
+        }
+        Ok(())
+    }
+
     /// Compares a key under which the device is about to send with its pins. Returns a user whose change needs consent.
     pub(super) async fn check_recipients(&mut self, key: &Key) -> Result<Option<UserId>, Failure> {
         let (seen, mut blocking) = (key.pins(), None);

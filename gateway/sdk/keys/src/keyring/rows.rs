@@ -86,6 +86,9 @@ pub(super) struct AccountRow {
     /// Whether the operator lets users turn encryption on. Absent until the server has been asked.
     #[prost(bool, optional, tag = 6)]
     pub is_allowed: Option<bool>,
+    /// The server's history in which the device has last looked for conversations that have lost their encryption.
+    #[prost(bytes, tag = 7)]
+    pub history: Vec<u8>,
 }
 
 #[derive(Clone, Message)]

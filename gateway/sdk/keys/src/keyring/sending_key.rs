@@ -30,6 +30,10 @@ impl<H: Host> Keyring<H> {
     /// Turns encryption on. Returns the record that did so. The SDK must remember it for good.
     pub async fn encrypt(&self, conversation: ConversationId) -> Result<SeqId, Failure> {
         self.device().await?;
+        self.request_encryption(conversation).await
+    }
+
+    pub(super) async fn request_encryption(&self, conversation: ConversationId) -> Result<SeqId, Failure> {
         let request = proto::EncryptConversation { conversation: id_bytes(conversation) };
         Ok(SeqId(self.call::<proto::EncryptedFrom>(Operation::EncryptConversation, &request).await?.seq_id))
     }
@@ -111,7 +115,12 @@ impl<H: Host> Keyring<H> {
         let reply = match self.roster(conversation).await {
             // A restore has lost the encryption, or the server only says so.
             Err(failure) if failure.code() == Some(Code::NotAllowed) => {
-                self.encrypt(conversation).await?;
+                self.encrypt(conversation).await.map_err(|failure| match failure.code() {
+                    Some(Code::NotAllowed) => {
+                        refusal(Code::NotAllowed, format!("the server has lost this conversation's encryption, and an admin or the other user must turn it on again: {failure}"))
+                    }
+                    _ => failure,
+                })?;
                 self.roster(conversation).await?
             }
             reply => reply?,

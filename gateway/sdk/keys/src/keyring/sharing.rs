@@ -62,7 +62,7 @@ impl<H: Host> Keyring<H> {
         self.fetch_data((conversation, item.number), &mut data, item.size as usize).await?;
         match Key::from_share(device, header, &data) {
             Ok(key) => row.key = key.encode(),
-            Err(_) if row.excluded.len() < FIXED_LIMITS.encrypted_members && !row.excluded.contains(&item.author) => {
+            Err(_) if row.excluded.len() < FIXED_LIMITS.excluded_users && !row.excluded.contains(&item.author) => {
                 row.excluded.push(item.author);
                 row.asked_by.clear();
             }

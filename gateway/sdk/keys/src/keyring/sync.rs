@@ -104,7 +104,10 @@ impl<H: Host> Keyring<H> {
             unloaded => unloaded.insert(self.load_mls(reader.conversation).await?),
         };
         let key = self.open_entry(log, reader.device, header, item).await?;
-        reader.row.needs_recovery |= key.is_none();
+        match &key {
+            Some(key) => reader.transaction.pin_strangers(key).await?,
+            None => reader.row.needs_recovery = true,
+        }
         let key = key.as_ref().map(Key::encode).unwrap_or_default();
         reader.transaction.put(rows::key(header.id()), &KeyRow { header: header.encode(), key, ..known });
         Ok(())
@@ -136,16 +139,20 @@ impl<H: Host> Keyring<H> {
     async fn replay(&self, conversation: ConversationId, recovery: &Device) -> Result<(), Failure> {
         let mut transaction = self.begin();
         let row = transaction.get(rows::log(conversation)).await?;
-        let (mut log, mut after) = (KeyLog::new(conversation), 0);
+        let (mut log, mut after, mut newest) = (KeyLog::new(conversation), 0, None);
         while row.needs_recovery && after < row.position {
             let page = self.page_after(conversation, after).await?;
             for item in page.items.iter().filter(|item| item.number <= row.position) {
                 let Some(header) = header_of(item, conversation) else { continue };
                 if let Some(key) = self.open_entry(&mut log, recovery, header, item).await? {
                     without_conflict!(self.store_recovered(&key))?;
+                    newest = Some(key);
                 }
             }
             after = if page.next_after > after { page.next_after } else { u64::MAX };
+        }
+        if let Some(key) = newest {
+            transaction.pin_strangers(&key).await?;
         }
         transaction.put(rows::log(conversation), &LogRow { needs_recovery: false, ..row });
         transaction.commit().await

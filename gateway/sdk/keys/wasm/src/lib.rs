@@ -51,8 +51,8 @@ impl Keyring {
         Ok(convert::state(self.0.state().await.map_err(thrown)?))
     }
 
-    pub async fn connected(&self) -> Thrown<()> {
-        self.0.connected().await.map_err(thrown)
+    pub async fn connected(&self, history: Vec<u8>) -> Thrown<()> {
+        self.0.connected(&history).await.map_err(thrown)
     }
 
     pub async fn refresh(&self) -> Thrown<()> {

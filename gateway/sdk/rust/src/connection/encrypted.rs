@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, ConversationName, SeqId};
 use skein_model::Code;
+use skein_protocol::operation::Operation;
 use skein_protocol::proto;
 
 use super::{Connection, ConnectionState};
-use crate::convert::decode_conversation_id;
+use crate::convert::{conversation_id_to_wire, decode_conversation_id};
 use crate::{Error, Refusal};
 
 /// The encrypted conversations, each with the record that turned encryption on.
@@ -33,6 +34,18 @@ impl Connection {
         let mut encrypted = self.handle.shared.encrypted.lock();
         encrypted.all.extend(known);
         std::mem::take(&mut encrypted.listed)
+    }
+
+    /// Fails if the conversation is encrypted. It asks the server about a group, and expects a 1:1 to have been opened.
+    #[doc(hidden)]
+    pub async fn ask_if_takes_plaintext(&self, conversation: ConversationId) -> Result<(), Error> {
+        let request = proto::GetRoster { conversation: conversation_id_to_wire(conversation) };
+        if let Some(ConversationName::Group(_)) = conversation.name()
+            && let Ok(roster) = self.call::<proto::Roster>(Operation::GetRoster, &request).await
+        {
+            self.handle.shared.encrypted.lock().all.insert(conversation, SeqId(roster.encrypted_from));
+        }
+        self.check_takes_plaintext(conversation)
     }
 
     /// Fails if the conversation is known to be encrypted.

@@ -54,16 +54,18 @@ async fn a_new_device_reads_what_its_user_could_with_nobody_else_online() {
     let (owner, bobs_id) = (server.connect("alice").await, bob.user());
     let group = owner.create_group("team", &[bobs_id], new_id()).await.unwrap().conversation;
     alice.client.keys().encrypt(group).await.unwrap();
-    alice.say(group, "first").await;
+    let first = alice.say(group, "first").await;
     bob.stop().await;
     server.connect("bob").await.sign_out(SignOut::All).await.unwrap();
     alice.say(group, "without a device").await;
     owner.remove_members(group, &[bobs_id], new_id()).await.unwrap();
     alice.say(group, "behind his back").await;
+    alice.client.edit((group, first), "edited behind his back".into(), Extras::default()).await.unwrap();
     assert_eq!(alice.client.keys().readers(group).await.unwrap(), [alice.user()]);
     owner.add_members(group, &[bobs_id], new_id()).await.unwrap();
     alice.say(group, "last").await;
     assert_eq!(alice.client.keys().state().await.unwrap().notices, []);
+    assert_eq!(owner.ask_if_takes_plaintext(group).await.unwrap_err().code(), Some(Code::NotAllowed));
     alice.stop().await;
 
     let mut tablet = server.start_device_through(&server.address, "bob", "tablet").await;
@@ -105,6 +107,23 @@ async fn nothing_is_sent_to_the_new_identity_of_a_verified_peer_until_the_user_a
     assert_eq!(keys.provenance(chat, seq).await.unwrap(), Provenance::OtherIdentity);
     assert_eq!(bob.client.keys().refresh().await.unwrap().status, KeysStatus::NeedsRecoveryKey);
     drop((alice, bob, phone));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_device_that_has_only_read_notices_the_new_identity_of_a_peer_who_never_wrote() {
+    let server = Server::start().await;
+    let ((mut alice, key), (bob, _), chat) = encrypted_chat(&server).await;
+    alice.say(chat, "old").await;
+    let mut tablet = server.start_device_through(&server.address, "alice", "tablet").await;
+    tablet.client.load_older(chat, 100).await.unwrap();
+    tablet.client.keys().enroll(&key).await.unwrap();
+    tablet.wait_for_texts(chat, &["old"]).await;
+
+    bob.client.keys().replace_identity(&RecoveryKey::generate(), "bob-demo").await.unwrap();
+    tablet.say(chat, "new").await;
+    assert_eq!(tablet.notices().await, [(NoticeKind::IdentityChanged, bob.user())]);
+    drop((alice, bob, tablet));
     server.stop().await;
 }
 

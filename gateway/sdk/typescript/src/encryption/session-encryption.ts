@@ -245,7 +245,7 @@ export class SessionEncryption implements api.Encryption {
   async #maintain(): Promise<boolean> {
     if (this.#isNewConnection) {
       const { connection } = this.#keys;
-      await this.#keys.use((keyring) => keyring.connected());
+      await this.#keys.use((keyring) => keyring.connected(this.#keys.history));
       this.#isNewConnection = connection !== this.#keys.connection;
     }
     const hasMaintained = await this.#keys

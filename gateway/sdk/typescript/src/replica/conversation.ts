@@ -357,6 +357,8 @@ export class StoredConversation {
     const stored = await this.getRecord(seqId);
     const target = stored ?? (isPreview ? this.row?.last : undefined);
     if (!target) return;
+    // An edit lacks its content if it did not decrypt, or if the user has left and returned since the message.
+    if (change.edited && change.removed && !target.removed) this.markOutdated();
     const changed = applyChange(target, change, this.user);
     if (stored && changed.removed) this.#threads.delete(stored);
     if (stored) await this.#put(changed);

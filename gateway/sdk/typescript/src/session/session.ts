@@ -83,6 +83,7 @@ interface SavedState {
 type Notice =
   | { type: "queue"; discardedId: number | undefined }
   | { type: "expired"; ranges: RecordRange[] }
+  | { type: "opened"; messages: proto.Record[] }
   | { type: "owner" | "keys" };
 
 /** A device that is signed in. It stays connected, keeps its store in sync, and sends the offline queue. */
@@ -539,6 +540,10 @@ export class Session {
     for (const [event, value] of effects) this.#emit(event, value);
     this.#streams.committed(effects);
     if (queueChanged) this.#announceQueue();
+    if (changes.some(({ type }) => type === "opened")) {
+      const messages = effects.flatMap(([event, message]) => (event === "update" ? [message] : []));
+      this.#notifyTabs({ type: "opened", messages });
+    }
     if (!changes.some(({ type }) => type === "expire")) return;
     const ranges = effects.flatMap(([event, range]) => (event === "remove" ? [range] : []));
     if (ranges.length > 0) this.#notifyTabs({ type: "expired", ranges });
@@ -572,6 +577,7 @@ export class Session {
   #handleNotice(notice: Notice): void {
     const handle = async () => {
       if (notice.type === "expired") return this.#reportExpired(notice.ranges);
+      if (notice.type === "opened") return this.#reportOpened(notice.messages);
       if (notice.type === "keys") return this.#encryption.stateChanged(false);
       // Any read also finds out whether the store has a new owner, and then ends the session.
       await this.#sender.reload(notice.type === "queue" ? notice.discardedId : undefined);
@@ -582,7 +588,16 @@ export class Session {
 
   async #reportExpired(ranges: RecordRange[]): Promise<void> {
     for (const range of ranges) this.#emit("remove", range);
-    for (const id of new Map(ranges.map(({ conversation }) => [toHex(conversation), conversation])).values()) {
+    await this.#reportRows(ranges);
+  }
+
+  async #reportOpened(messages: proto.Record[]): Promise<void> {
+    for (const message of messages) this.#emit("update", message);
+    await this.#reportRows(messages);
+  }
+
+  async #reportRows(changed: { conversation: Uint8Array }[]): Promise<void> {
+    for (const id of new Map(changed.map(({ conversation }) => [toHex(conversation), conversation])).values()) {
       const row = await this.conversation(id);
       if (row) this.#emit("conversation", row);
     }

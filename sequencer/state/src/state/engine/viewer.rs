@@ -19,6 +19,7 @@ const END: SeqId = SeqId(u64::MAX);
 pub struct Viewer<'a> {
     row: Cow<'a, MemberRow>,
     unseen_edits: Range<SeqId>,
+    is_encrypted: bool,
     watched_from: Option<SeqId>,
 }
 
@@ -27,7 +28,8 @@ impl<'a> StateView<'a> {
     /// system user, or the [reader](crate::state::Room::reader) of one of a room's periods.
     #[doc(hidden)]
     pub fn viewer(&self, conversation: ConversationId, user: UserId, now: TimeMs) -> Option<Viewer<'a>> {
-        let room = self.conversation(conversation).and_then(|row| row.room());
+        let row = self.conversation(conversation);
+        let (room, is_encrypted) = (row.and_then(|row| row.room()), row.is_some_and(|row| row.encryption().is_some()));
         if let Some(period) = room.and_then(|room| room.period_of_reader(user)) {
             return Some(Viewer::of_period(period));
         }
@@ -35,7 +37,7 @@ impl<'a> StateView<'a> {
         let is_banned = || !member.is_some_and(MemberRow::is_active) && self.ban(conversation, user, now).is_some();
         match room.and_then(|room| room.open_since(Audience::Users)).filter(|_| !is_banned()) {
             Some(first) => Some(Viewer::of_open_room(member, first)),
-            None => member.map(Viewer::of_member),
+            None => member.map(|member| Viewer { is_encrypted, ..Viewer::of_member(member) }),
         }
     }
 }
@@ -43,13 +45,18 @@ impl<'a> StateView<'a> {
 impl<'a> Viewer<'a> {
     pub fn of_member(row: &'a MemberRow) -> Viewer<'a> {
         let left_at = row.intervals.last().and_then(|interval| interval.end).unwrap_or(END);
-        Viewer { row: Cow::Borrowed(row), unseen_edits: left_at..END, watched_from: None }
+        Viewer { row: Cow::Borrowed(row), unseen_edits: left_at..END, is_encrypted: false, watched_from: None }
     }
 
     fn of_period(OpenPeriod { first, closed }: OpenPeriod) -> Viewer<'a> {
         let end = closed.map(|(last, _)| last.next());
         let row = MemberRow { intervals: [Interval { join: first, end }].into(), ..MemberRow::blank() };
-        Viewer { row: Cow::Owned(row), unseen_edits: end.unwrap_or(END)..END, watched_from: Some(first) }
+        Viewer {
+            row: Cow::Owned(row),
+            unseen_edits: end.unwrap_or(END)..END,
+            is_encrypted: false,
+            watched_from: Some(first),
+        }
     }
 
     /// Adds the records from `first` on to those of the user's memberships.
@@ -72,9 +79,10 @@ impl<'a> Viewer<'a> {
     }
 
     /// Whether an edit applies for this reader, who can see the edited message. A member also sees the edits that were
-    /// made while they were away.
+    /// made while they were away, unless the conversation is encrypted: they have no key for those.
     pub fn sees_edit(&self, edit: SeqId) -> bool {
-        !self.unseen_edits.contains(&edit)
+        let holds = |interval: &Interval| (interval.join..interval.end.unwrap_or(END)).contains(&edit);
+        !self.unseen_edits.contains(&edit) && (!self.is_encrypted || self.row.intervals.iter().any(holds))
     }
 
     /// The record that opened the room, if the reader sees it without being a member.

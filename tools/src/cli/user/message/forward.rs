@@ -64,7 +64,7 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
     let from = parse_conversation_id(&args.conversation)?;
     let seqs: Vec<SeqId> = args.seqs.into_iter().map(SeqId).collect();
     let signed = Identity::of(globals)?.connect().await?;
-    let to = args.to.target().open(&signed).await?;
+    let to = args.to.target().open_plain(&signed).await?;
     let id = signed.welcome.clock.id();
     let place = signed.connection.forward((from, &seqs), to, id, &args.preview).await?;
     printer.list(&[ForwardedMessageRow { conversation: to.to_string(), seq_id: place.0 }])

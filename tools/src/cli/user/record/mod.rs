@@ -129,6 +129,8 @@ pub struct RecordRow {
     /// The state of a streamed message, or the state in which this edit record leaves one.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "serialize_stream_state")]
     stream: Option<StreamState>,
+    #[serde(skip)]
+    encryption: Option<&'static str>,
 }
 
 #[derive(Serialize)]
@@ -181,6 +183,18 @@ fn describe_reaction(change: Option<&MessageChange>) -> Option<String> {
         Some((reaction, true)) => format!("removed the reaction {reaction} from message {seq_id}"),
         None => format!("reactions to message {seq_id}: {}", counts()),
     })
+}
+
+/// Describes an encrypted message, its edit or a change of keys. Returns `None` for other records.
+fn describe_encryption(record: &Record) -> Option<&'static str> {
+    match (record.kind, &record.change) {
+        (RecordKind::KEYS, _) => Some("(keys for end-to-end encryption)"),
+        (RecordKind::ENCRYPTED, _) => Some("(an encrypted message, which the command line cannot open)"),
+        (_, Some(MessageChange::Edited { kind: RecordKind::ENCRYPTED, .. })) => {
+            Some("(an edit of an encrypted message)")
+        }
+        _ => None,
+    }
 }
 
 /// Describes a system log record. Returns `None` for other records.
@@ -298,6 +312,7 @@ impl RecordRow {
             reactions: record.changes.reactions.iter().map(ReactionRow::from).collect(),
             expires_at: log_time(record.expires_at),
             stream: record.stream_state(),
+            encryption: describe_encryption(record),
         }
     }
 
@@ -331,6 +346,9 @@ impl RecordRow {
     fn content_text(&self) -> String {
         if self.removed {
             return "(removed)".into();
+        }
+        if let Some(words) = self.encryption {
+            return words.into();
         }
         if let Some(seq) = self.recalls {
             return format!("recalled message {seq}");

@@ -3,14 +3,24 @@
 import { confirmAction, FormDialog, openDialog } from "../../ui/dialog.tsx";
 import { Field } from "../../ui/form.tsx";
 import { call } from "../api.ts";
+import { saveDecrypted } from "../disclosed.ts";
 import { formatCount, formatTimestamp } from "../format.ts";
 import { Facts, Status, Table, UserLink, UserText } from "../parts.tsx";
 import { usePages, useQuery } from "../query.tsx";
-import type { MessageCopy, Replies, Report, ReportedFile, ReportedItem, ReportStatus } from "../replies.ts";
+import type {
+  DisclosedFile,
+  MessageCopy,
+  Replies,
+  Report,
+  ReportedFile,
+  ReportedItem,
+  ReportStatus,
+} from "../replies.ts";
 import { linkTo, readParameter } from "../route.ts";
 
 /** Each report names two users, and those of one page are looked up in one request. */
 const PAGE_ITEMS = 50;
+const ENCRYPTED_KIND = 11;
 const FILTERS = { open: "Open", actioned: "Actioned", dismissed: "Dismissed", all: "All" };
 const RESOLUTIONS: Record<ReportStatus, string> = {
   actioned: "Mark as actioned",
@@ -179,6 +189,8 @@ function Content({ item, files }: { item: ReportedItem; files: ReportedFile[] })
       {item.media.map((media) => {
         const file = files.find((file) => file.media === media);
         if (!file) return <span class="prose muted">The file has been deleted.</span>;
+        const disclosed = item.decrypted?.files.find((file) => file.media === media);
+        if (disclosed) return <EncryptedFile file={disclosed} url={file.request.url} />;
         return (
           <a class="link prose" href={file.request.url} target="_blank" rel="noreferrer">
             <UserText text={file.name || file.type} /> ({formatCount(file.size)} bytes)
@@ -186,6 +198,20 @@ function Content({ item, files }: { item: ReportedItem; files: ReportedFile[] })
         );
       })}
     </>
+  );
+}
+
+function EncryptedFile({ file, url }: { file: DisclosedFile; url: string }) {
+  const save = () =>
+    openDialog(
+      <FormDialog title="Save the file" submitLabel="Save" onSubmit={() => saveDecrypted(file, url)}>
+        <p>This browser decrypts the file with the key that the reporter has disclosed.</p>
+      </FormDialog>,
+    );
+  return (
+    <button type="button" class="link prose" onClick={save}>
+      <UserText text={file.name || file.type} /> ({formatCount(file.size)} bytes)
+    </button>
   );
 }
 
@@ -197,7 +223,8 @@ function ReportState({ status }: { status: ReportStatus }) {
   return <Status tone={status === "open" ? "warning" : "good"}>{status}</Status>;
 }
 
-function describeMessage({ preview, extra, content, content_base64, forwarded }: MessageCopy): string {
+function describeMessage({ kind, preview, extra, content, content_base64, forwarded }: MessageCopy): string {
+  if (kind === ENCRYPTED_KIND) return "An encrypted message";
   const body = forwarded?.messages.map(describeMessage) ?? [content ?? content_base64];
   return [preview, ...body, extra].filter(Boolean).join("\n");
 }

@@ -70,7 +70,7 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
       // A copy would outlive a disappearing message.
       message.expiresAtMs === 0n && canCopy && { icon: Forward, label: t().forward, run: forward },
       row !== undefined && conversations.canPin(row) && makePinAction(account, row, seqId),
-      active && isEditable(message, me) && { icon: Pencil, label: t().edit, run: () => chat.startEdit(message) },
+      active && isEditable(account, message) && { icon: Pencil, label: t().edit, run: () => chat.startEdit(message) },
       isFromOtherUser && makeMessageReport(account, message),
       { icon: Trash2, label: t().hideMessage, danger: true, run: hide },
       active && (message.sender === me || moderates) && { icon: Undo2, label: t().recall, danger: true, run: recall },
@@ -79,7 +79,8 @@ export function openMessageMenu(account: Account, chat: ChatState, message: prot
   });
 }
 
-export function isEditable(message: proto.Record, me: bigint): boolean {
+export function isEditable({ me, session }: Account, message: proto.Record): boolean {
+  if (message.seqId < (session.encryption.encryptedFrom(message.conversation) ?? 0n)) return false;
   const isFixed = message.removed || streamStateOf(message) === "open" || callStatusOf(message) !== undefined;
   return message.sender === me && isEditableKind(message.kind) && !isFixed;
 }

@@ -139,7 +139,7 @@ export function fitHeight(field: HTMLTextAreaElement): void {
   parent.style.height = "";
 }
 
-function editLastMessage({ me }: Account, chat: ChatState): void {
-  const message = chat.timeline.slice.value?.rows.findLast((row) => isEditable(row, me));
+function editLastMessage(account: Account, chat: ChatState): void {
+  const message = chat.timeline.slice.value?.rows.findLast((row) => isEditable(account, row));
   if (message) chat.startEdit(message);
 }

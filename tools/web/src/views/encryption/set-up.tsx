@@ -8,7 +8,7 @@ import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
 import { hasCode, UserError } from "../../errors.ts";
 import { t } from "../../i18n/index.ts";
-import { offerDownload } from "../../model/media.ts";
+import { offerDownload } from "../../download.ts";
 import { closeDialog, Dialog, openDialog } from "../../ui/dialog.tsx";
 import { Field, Form } from "../../ui/form.tsx";
 import { reportFailure, showToast } from "../../ui/toast.tsx";

@@ -1,6 +1,6 @@
 import { AtSign, BellOff, Pin } from "lucide-preact";
 import { useComputed } from "@preact/signals";
-import { callStatusOf, isMessage, toHex, type proto } from "skein-client";
+import { callStatusOf, isMessage, toHex, unreadableOf, type proto } from "skein-client";
 import { isGroup, isMemberData, isMuted } from "skein-client/view";
 import { formatRecent } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
@@ -85,6 +85,8 @@ function MessagePreview({ record }: { record: proto.Record }) {
   const { message, state } = useStream(record);
   const text = summarizeContent(message, useAccount().people.isBot(record.sender));
   if (message.removed) return <PreviewText text={t().recalledMessage} />;
+  const unreadable = unreadableOf(record);
+  if (unreadable) return <PreviewText text={t().unreadable[unreadable]} />;
   return <PreviewText text={state === "interrupted" ? t().interruptedText(text) : text} />;
 }
 

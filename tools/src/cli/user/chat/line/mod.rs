@@ -35,7 +35,7 @@ const RECEIPT_INTERVAL: Duration = Duration::from_secs(1);
 pub async fn run(target: Target, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let identity = Identity::of(globals)?;
     let signed = identity.connect().await?;
-    let conversation = target.open(&signed).await?;
+    let conversation = target.open_plain(&signed).await?;
     let head = head_of(conversation, &signed).await?;
     let mut progress = Progress::default();
     progress.note_record(conversation, SeqId(head.0.saturating_sub(RECENT_MESSAGES_SHOWN)));

@@ -188,7 +188,8 @@ impl Worker {
     async fn maintain_once(&self) -> Result<bool, StoreError> {
         let (keyring, is_new) = (self.shared.keyring().await?, &self.shared.keys.has_new_connection);
         if is_new.swap(false, Ordering::Relaxed) {
-            keyring.connected().await.inspect_err(|_| is_new.store(true, Ordering::Relaxed))?;
+            let history = self.shared.wait_for_link().await.connection.history_id();
+            keyring.connected(&history).await.inspect_err(|_| is_new.store(true, Ordering::Relaxed))?;
         }
         let maintained = keyring.maintain().await;
         let has_opened_all = self.open_waiting_messages().await?;
