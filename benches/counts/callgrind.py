@@ -3,6 +3,7 @@
 import re
 from collections import Counter
 from dataclasses import dataclass
+from functools import cache
 
 from .errors import Failure
 
@@ -11,7 +12,7 @@ ALLOCATE, ALLOCATE_ZEROED, REALLOCATE = "mi_malloc_aligned", "mi_zalloc_aligned"
 # tokio calls this through a task's vtable each time that it runs the task, so it is never inlined.
 POLL_TASK = "tokio::runtime::task::raw::poll"
 # tokio calls this for each task that is spawned, except in the blocking pool.
-SPAWN_TASK = "tokio::runtime::task::list::OwnedTasks<S>::bind_inner"
+SPAWN_TASK = "<tokio::runtime::task::list::OwnedTasks>::bind_inner"
 # Makes tens of thousands of allocations every ten seconds. On a slow machine, most windows would hold such a burst.
 HEAP_CLEAN_UP = "skein::allocator::collect_if_due"
 # With debug assertions, openraft validates its state at every access. That would be two thirds of the instructions.
@@ -20,14 +21,14 @@ RAFT_VALIDATION = "<validit::valid::Valid<*> as core::ops::deref::Deref>::deref"
 RAFT_VALIDATORS = " as validit::validate::Validate>::validate"
 # The costliest work that only a timer starts. A loaded node skips ticks, so the idle rate would subtract too much.
 TIMERS = (
-    "gateway::backend::combined::CombinedCore<G>::find_sources::{{closure}}",
-    "sequencer::node::maintenance::monitor::DiskHealthMonitor::run::{{closure}}",
-    "sequencer::node::maintenance::repair::task::run::{{closure}}",
-    "sequencer::node::memory::governor::MemoryGovernor::run::{{closure}}",
-    "sequencer::raft::ticker::tick_all",
+    "<gateway::backend::combined::CombinedCore>::find_sources::{closure#0}",
+    "<sequencer::node::maintenance::monitor::DiskHealthMonitor>::run::{closure#0}",
+    "sequencer::node::maintenance::repair::task::run::{closure#0}",
+    "<sequencer::node::memory::governor::MemoryGovernor>::run::{closure#0}",
+    "<sequencer::raft::ticker::Schedule>::tick",
 )
-# The recursion depth or callers that callgrind appends to a name, and the type arguments of Rust's v0 mangling.
-NAME_SUFFIX = re.compile(r"(::<|').*")
+# The innermost type arguments in a name.
+TYPE_ARGUMENTS = re.compile(r"(?<=\w)(::)?<[^<>]*>")
 
 OPTIONS = [
     "--compress-strings=no",
@@ -52,7 +53,7 @@ class Profile:
         calls: Counter[str] = Counter()
         for key, value in re.findall(r"^(cfn=|calls=|totals: )(.*)$", text, re.MULTILINE):
             if key == "cfn=":
-                callee = HEAP_CLEAN_UP if HEAP_CLEAN_UP in value else NAME_SUFFIX.sub("", value)
+                callee = HEAP_CLEAN_UP if HEAP_CLEAN_UP in value else bare_name(value)
             elif key == "calls=":
                 calls[callee] += int(value.split()[0])
             else:
@@ -60,7 +61,7 @@ class Profile:
         if instructions is None:
             raise Failure("the callgrind profile is incomplete: it has no totals")
         costs = read_costs(text)
-        timers = sum(cost for (caller, _), cost in costs.items() if caller in TIMERS)
+        timers = sum(cost for (caller, _), cost in costs.items() if "'" not in caller and bare_name(caller) in TIMERS)
         return Profile(instructions - timers - instructions_within(costs, RAFT_VALIDATORS), calls)
 
     def allocations(self) -> int:
@@ -77,6 +78,15 @@ class Profile:
         for name in (ALLOCATE, POLL_TASK, SPAWN_TASK):
             if not self.calls[name]:
                 raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
+
+
+@cache
+def bare_name(name: str) -> str:
+    """Returns a function's name without type arguments, and without the depth or callers that callgrind appends."""
+    name, removed = name.replace("->", ""), 1
+    while removed:
+        name, removed = TYPE_ARGUMENTS.subn("", name)
+    return name.partition("'")[0]
 
 
 def read_costs(text: str) -> Counter[tuple[str, str]]:

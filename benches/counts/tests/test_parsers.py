@@ -45,7 +45,7 @@ calls=2 0
 cfn=tokio::runtime::task::raw::poll_future
 calls=9 0
 0 100
-cfn=tokio::runtime::task::list::OwnedTasks<S>::bind_inner
+cfn=<tokio::runtime::task::list::OwnedTasks<alloc::sync::Arc<Handle>>>::bind_inner
 calls=5 0
 0 50
 

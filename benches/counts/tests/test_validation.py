@@ -31,6 +31,6 @@ class ValidationTest(unittest.TestCase):
         self.assertEqual(Profile.parse(PROFILE).instructions, 101)
 
     def test_a_timer_is_subtracted_with_its_own_share_of_a_common_callee(self):
-        timer = "fn=sequencer::raft::ticker::tick_all\n0 5\ncfn=copy\ncalls=1 0\n0 30\n"
+        timer = "fn=<sequencer::raft::ticker::Schedule>::tick\n0 5\ncfn=copy\ncalls=1 0\n0 30\n"
         others = "fn=send\n0 100\ncfn=copy\ncalls=1 0\n0 10\nfn=copy\n0 40\n"
         self.assertEqual(Profile.parse(f"{timer}{others}totals: 145\n").instructions, 110)
