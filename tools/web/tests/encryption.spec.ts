@@ -4,7 +4,7 @@ import { expect, PHONE, test } from "./support/fixtures.ts";
 import { checkScreen } from "./support/screen.ts";
 import type { User } from "./support/user.ts";
 
-const FILE = { name: "route.txt", mimeType: "text/plain", buffer: Buffer.from("north") };
+const FILE = { name: "route.txt", mimeType: "text/plain", buffer: Buffer.from("north ".repeat(12_000)) };
 
 test("two users encrypt their chat, and a new device reads it with the recovery key", async ({
   server,
@@ -73,9 +73,12 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   await admin.getByRole("link", { name: "message report 1" }).click();
   await expect(admin.getByRole("region", { name: "Messages around it" })).toContainText("An encrypted message");
   await admin.getByRole("button", { name: /route\.txt/ }).click();
+  const link = await admin.getByRole("link", { name: "Download the encrypted file" }).getAttribute("href");
+  const sealed = await admin.request.get(new URL(link ?? "", admin.url()).href);
+  await admin.getByLabel("Then choose it here").setInputFiles({ ...FILE, buffer: await sealed.body() });
   const [disclosed] = await Promise.all([
     admin.waitForEvent("download"),
-    admin.getByRole("button", { name: "Save" }).click(),
+    admin.getByRole("button", { name: "Decrypt and save" }).click(),
   ]);
   expect(await readFile(await disclosed.path())).toEqual(FILE.buffer);
 

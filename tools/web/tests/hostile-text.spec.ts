@@ -7,7 +7,7 @@ const MARKUP = `<img src=x onerror=alert(1)>"'&amp;`;
 test("the page is served under a strict Content-Security-Policy", async ({ server }) => {
   const policy = (await fetch(server.url)).headers.get("content-security-policy");
   expect(policy).toMatch(/default-src 'none'.*script-src 'self' 'wasm-unsafe-eval';/);
-  expect(policy).not.toMatch(/unsafe|\*/);
+  expect(policy?.replace("'wasm-unsafe-eval'", "")).not.toMatch(/unsafe|\*/);
 });
 
 test("markup in names, messages and file names stays text", async ({ server, signIn }) => {

@@ -1,9 +1,10 @@
 // The queue of users' reports, and one report with what a moderator can do about it.
 
+import { offerDownload } from "../../download.ts";
 import { confirmAction, FormDialog, openDialog } from "../../ui/dialog.tsx";
 import { Field } from "../../ui/form.tsx";
 import { call } from "../api.ts";
-import { saveDecrypted } from "../disclosed.ts";
+import { decryptFile } from "../disclosed.ts";
 import { formatCount, formatTimestamp } from "../format.ts";
 import { Facts, Status, Table, UserLink, UserText } from "../parts.tsx";
 import { usePages, useQuery } from "../query.tsx";
@@ -201,15 +202,24 @@ function Content({ item, files }: { item: ReportedItem; files: ReportedFile[] })
   );
 }
 
+/** The page may not fetch from the media store, so the moderator downloads the ciphertext and then chooses it. */
 function EncryptedFile({ file, url }: { file: DisclosedFile; url: string }) {
-  const save = () =>
+  let sealed = new Blob();
+  const save = async () => offerDownload(await decryptFile(file.secret, sealed), file.name);
+  const open = () =>
     openDialog(
-      <FormDialog title="Save the file" submitLabel="Save" onSubmit={() => saveDecrypted(file, url)}>
-        <p>This browser decrypts the file with the key that the reporter has disclosed.</p>
+      <FormDialog title="Decrypt the file" submitLabel="Decrypt and save" onSubmit={save}>
+        <a class="link" href={url} target="_blank" rel="noreferrer">
+          Download the encrypted file
+        </a>
+        <label class="field">
+          <span>Then choose it here</span>
+          <input type="file" required onChange={({ currentTarget }) => (sealed = currentTarget.files?.[0] ?? sealed)} />
+        </label>
       </FormDialog>,
     );
   return (
-    <button type="button" class="link prose" onClick={save}>
+    <button type="button" class="link prose" onClick={open}>
       <UserText text={file.name || file.type} /> ({formatCount(file.size)} bytes)
     </button>
   );
