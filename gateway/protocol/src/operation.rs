@@ -520,7 +520,8 @@ operations! {
             service_scope Groups,
             refuses NoSuchConversation NotMember NotAllowed TooMany IdempotencyConflict ClockSkew Expired LimitReached
                 Importing Muted Dissolved NotPending Banned RateLimited,
-            limits change_users[ApproveMembers.users] group_members user_groups member_returns shard_effects,
+            limits change_users[ApproveMembers.users] group_members user_groups member_returns shard_effects
+                encrypted_joins,
             handler group::settings::approve;
         /// Returns a group's details and settings.
         GetGroup = 85, "group.get", GetGroup => GroupInfo, User, Reads,
