@@ -222,6 +222,10 @@ impl<'a> Content<'a> {
 
     /// Adds a state row to the shard that owns the conversation id given as `place`.
     pub fn row(&mut self, place: ConversationId, key: &Key, row: &Row) -> Result<()> {
+        if matches!(row, Row::Conversation(row) if row.encryption().is_some()) {
+            assert!(!self.has_own_rows, "conversations sort before the shard's row");
+            self.own.iter_mut().filter(|own| own.owns(place.bucket())).for_each(|own| own.encrypted.insert(place));
+        }
         let row = DeltaRow { key: key.encode(), value: Some(row.encode()) };
         if row.key > Key::Shard.encode() {
             self.write_shard_rows()?;

@@ -131,6 +131,7 @@ impl Resharding {
         own.streams = streams.copied().filter(|open| buckets.contains(&open.conversation.bucket())).collect();
         let calls = sources.iter().flat_map(|source| source.row.own.calls.iter());
         own.calls = calls.filter(|conversation| buckets.contains(&conversation.bucket())).collect();
+        sources.iter().for_each(|source| own.encrypted.merge(&source.row.own.encrypted));
         let trimmed = || sources.iter().map(|source| source.row.own.trimmed);
         own.trimmed.day = trimmed().map(|trimmed| trimmed.day).max().unwrap_or(0);
         own.trimmed.on_day = trimmed().filter(|old| old.day == own.trimmed.day).map(|old| old.on_day).sum();

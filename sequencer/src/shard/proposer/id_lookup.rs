@@ -2,18 +2,17 @@
 //!
 //! Invariants: each lookup reads from one snapshot of the shard, which includes the ids in memory, the segment files
 //! and the last `Seal` command (which moves entries to a segment file). The result thus describes one moment, and the
-//! state machine can check whether it is still valid. File reads never block the proposer. Each id has at most one
-//! lookup in progress, whose end releases every connection that has waited for it.
+//! state machine can check whether it is still valid. File reads never block the proposer.
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use logstore::SegmentSet;
 use logstore::id::{BodyHash, ConnectionId, TimeMs};
 use logstore::segment::SealedRecord;
 
 use crate::shard::core::ShardCore;
 use crate::shard::proposer::lookup_limit::SenderLookupRateLimiter;
+use crate::shard::proposer::reads::{PendingLookupReason, PendingReads};
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::{Error, MessageName, ProposalError, ShardScale, Stored, runtime};
 
@@ -26,33 +25,16 @@ pub(super) struct IdLookupResult {
     pub(super) found: Option<(Stored, BodyHash)>,
 }
 
-/// The reason why a message id lookup has no result yet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PendingLookupReason {
-    /// A segment is being read. Retry after [`ProposerEvent::LookedUp`].
-    Wait,
-    /// The command is refused with this error, but may succeed on a later retry.
-    Refused(ProposalError),
-}
-
 /// A proposer's duplicate checks for message ids that are too old to be in memory.
 pub(super) struct IdLookups {
     limit: SenderLookupRateLimiter,
-    /// Each lookup belongs to a queued command, so the queue limit also bounds this map.
-    reads: HashMap<MessageName, SegmentRead>,
-}
-
-/// A lookup of a message id in the segment files.
-enum SegmentRead {
-    /// The connections that wait for it. There are several if a client has reconnected and sent the message again.
-    Running(Vec<ConnectionId>),
-    /// Its result, until that is collected.
-    Done(Result<IdLookupResult, ProposalError>),
+    /// Several connections wait for one if a client has reconnected and sent the message again.
+    pub(super) reads: PendingReads<MessageName, IdLookupResult>,
 }
 
 impl IdLookups {
     pub(super) fn new(scale: ShardScale) -> IdLookups {
-        IdLookups { limit: SenderLookupRateLimiter::new(scale), reads: HashMap::new() }
+        IdLookups { limit: SenderLookupRateLimiter::new(scale), reads: PendingReads::new() }
     }
 
     /// Searches for an earlier attempt to send the message with this id.
@@ -64,18 +46,8 @@ impl IdLookups {
         connection: ConnectionId,
         now: TimeMs,
     ) -> Result<IdLookupResult, PendingLookupReason> {
-        match self.reads.get_mut(&id) {
-            Some(SegmentRead::Running(waiting)) => {
-                if !waiting.contains(&connection) {
-                    waiting.push(connection);
-                }
-                return Err(PendingLookupReason::Wait);
-            }
-            Some(&mut SegmentRead::Done(done)) => {
-                self.reads.remove(&id);
-                return done.map_err(PendingLookupReason::Refused);
-            }
-            None => {}
+        if let Some(result) = self.reads.poll(&id, connection) {
+            return result;
         }
         let (checked_upto, has_segments) = {
             let (state, records) = &*core.read();
@@ -94,27 +66,8 @@ impl IdLookups {
         if !has_segments {
             return Ok(IdLookupResult { checked_upto, found: None });
         }
-        self.reads.insert(id, SegmentRead::Running(vec![connection]));
         spawn_lookup(core.clone(), proposer.clone(), id, checked_upto);
-        Err(PendingLookupReason::Wait)
-    }
-
-    /// Stores a finished lookup's result for a waiting command to collect, and returns the connections that wait.
-    pub(super) fn store_result(
-        &mut self,
-        id: MessageName,
-        answer: Result<IdLookupResult, ProposalError>,
-    ) -> Vec<ConnectionId> {
-        match self.reads.get_mut(&id).map(|read| std::mem::replace(read, SegmentRead::Done(answer))) {
-            Some(SegmentRead::Running(waiting)) => waiting,
-            _ => Vec::new(),
-        }
-    }
-
-    /// Discards all lookups of message ids, which check for duplicates. Called when no command is waiting for such a
-    /// lookup any more.
-    pub(super) fn clear(&mut self) {
-        self.reads.clear();
+        Err(self.reads.start(id, connection))
     }
 }
 

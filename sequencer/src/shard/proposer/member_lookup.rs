@@ -1,17 +1,15 @@
 //! Reads member rows before a group change is proposed. A lookup finds either the result of an earlier attempt at the
 //! same change, or the group's next owner.
 //!
-//! Invariants: rows in memory are read at once, and file reads never block the proposer. Each group change has at most
-//! one lookup in progress. Entries continue to be applied meanwhile, so the state machine rechecks whatever they may
-//! have changed.
+//! Invariants: rows in memory are read at once, and file reads never block the proposer. Entries continue to be
+//! applied meanwhile, so the state machine rechecks whatever they may have changed.
 
 use std::sync::Arc;
 
-use hashbrown::HashMap;
 use logstore::id::{BodyHash, ConnectionId, UserId};
 
 use crate::shard::core::ShardCore;
-use crate::shard::proposer::id_lookup::PendingLookupReason;
+use crate::shard::proposer::reads::{PendingLookupReason, PendingReads};
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::state::{Brought, HeirSearch, StateView};
 use crate::{GroupChange, MessageName, Outcome, ProposalError, Refusal, Result, Stored, runtime};
@@ -31,14 +29,15 @@ pub(super) enum MemberLookupResult {
 }
 
 /// The member lookups of one proposer.
-#[derive(Default)]
 pub(super) struct MemberLookups {
-    /// The lookups in progress (value `None`), and the results that have not been collected yet. The map's size is
-    /// bounded, because each lookup belongs to one queued command.
-    reads: HashMap<MessageName, Option<std::result::Result<MemberLookupResult, ProposalError>>>,
+    pub(super) reads: PendingReads<MessageName, MemberLookupResult>,
 }
 
 impl MemberLookups {
+    pub(super) fn new() -> MemberLookups {
+        MemberLookups { reads: PendingReads::new() }
+    }
+
     /// Looks up the member data that a group change needs before it is proposed. `accepted` is the result of an earlier
     /// attempt with the same id, if any.
     pub(super) fn find(
@@ -49,36 +48,14 @@ impl MemberLookups {
         change: &GroupChange,
         accepted: Option<(Stored, BodyHash)>,
     ) -> std::result::Result<MemberLookupResult, PendingLookupReason> {
-        match self.reads.get(&id) {
-            Some(None) => return Err(PendingLookupReason::Wait),
-            Some(Some(_)) => {
-                let done = self.reads.remove(&id).flatten().unwrap_or(Err(ProposalError::QueueFull));
-                return done.map_err(PendingLookupReason::Refused);
-            }
-            None => {}
+        if let Some(result) = self.reads.poll(&id, connection) {
+            return result;
         }
         if let Some(found) = look_up_members_in_memory(core, change, accepted) {
             return Ok(found);
         }
-        self.reads.insert(id, None);
-        spawn_lookup(core.clone(), proposer.clone(), (id, connection), change.clone(), accepted);
-        Err(PendingLookupReason::Wait)
-    }
-
-    /// Stores a finished lookup's result, for the waiting command to collect.
-    pub(super) fn store_result(
-        &mut self,
-        id: MessageName,
-        answer: std::result::Result<MemberLookupResult, ProposalError>,
-    ) {
-        if let Some(read) = self.reads.get_mut(&id) {
-            *read = Some(answer);
-        }
-    }
-
-    /// Discards all pending member lookups, because no command is waiting for them any more.
-    pub(super) fn clear(&mut self) {
-        self.reads.clear();
+        spawn_lookup(core.clone(), proposer.clone(), id, change.clone(), accepted);
+        Err(self.reads.start(id, connection))
     }
 }
 
@@ -107,7 +84,7 @@ pub(super) fn try_read_state<T>(core: &ShardCore, look: impl FnOnce(&StateView<'
 fn spawn_lookup(
     core: Arc<ShardCore>,
     proposer: Arc<Proposer>,
-    (id, connection): (MessageName, ConnectionId),
+    id: MessageName,
     change: GroupChange,
     accepted: Option<(Stored, BodyHash)>,
 ) {
@@ -116,7 +93,7 @@ fn spawn_lookup(
             tracing::error!(group = %change.group, %error, "cannot read a group's members for a membership change");
             ProposalError::QueueFull
         });
-        proposer.notify_task([ProposerEvent::FoundOfChange(id, connection, answer)]);
+        proposer.notify_task([ProposerEvent::FoundOfChange(id, answer)]);
     });
 }
 

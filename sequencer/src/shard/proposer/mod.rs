@@ -18,6 +18,8 @@ mod pacer;
 mod pause;
 mod pending;
 mod pipeline;
+mod plaintext;
+mod reads;
 mod receipts;
 pub(crate) mod reply;
 mod task;
@@ -102,7 +104,9 @@ enum ProposerEvent {
     /// The search of the segment files for an earlier use of an old message id has finished.
     LookedUp(MessageName, Result<IdLookupResult, ProposalError>),
     /// The lookup of member data that a group change was waiting for has finished.
-    FoundOfChange(MessageName, ConnectionId, Result<MemberLookupResult, ProposalError>),
+    FoundOfChange(MessageName, Result<MemberLookupResult, ProposalError>),
+    /// A conversation's row has been read from disk, to learn whether it is encrypted.
+    ReadEncryption(ConversationId, Result<bool, ProposalError>),
 }
 
 impl Proposer {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use hashbrown::HashMap;
-use logstore::id::{BodyHash, ConnectionId, Term, UserId};
+use logstore::id::{BodyHash, ConnectionId, ConversationId, Term, UserId};
 use logstore::{Journal, Refused};
 
 use crate::raft::clock::ClusterClock;
@@ -16,13 +16,15 @@ use crate::runtime::{Gatherer, Speculation};
 use crate::shard::core::ShardCore;
 use crate::shard::log_time::Timestamp;
 use crate::shard::proposer::hold::passes_hold;
-use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups, PendingLookupReason};
+use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups};
 use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
 use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
 use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
 use crate::shard::proposer::pacer::{EntryPacer, LARGE_ENTRY_BYTES, Turn};
 use crate::shard::proposer::pending::PendingProposal;
 use crate::shard::proposer::pipeline::{Pipelines, SendOrderVerdict};
+use crate::shard::proposer::plaintext::{self, PlaintextCheck};
+use crate::shard::proposer::reads::PendingLookupReason;
 use crate::shard::proposer::reply::{CommandResult, ReplyTicket};
 use crate::shard::proposer::{Proposer, ProposerEvent, receipts};
 use crate::state::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
@@ -48,6 +50,7 @@ pub(crate) struct ProposerTask {
     pipelines: Pipelines,
     old_ids: IdLookups,
     changes: MemberLookups,
+    plaintext: PlaintextCheck,
     pending: VecDeque<PendingProposal>,
     /// For each connection, a queue of commands that are held back until an earlier message of that connection has its
     /// final outcome.
@@ -109,7 +112,8 @@ impl ProposerTask {
             pacer,
             pipelines: Pipelines::new(scale),
             old_ids: IdLookups::new(scale),
-            changes: MemberLookups::default(),
+            changes: MemberLookups::new(),
+            plaintext: PlaintextCheck::new(),
             pending: VecDeque::new(),
             held: HashMap::new(),
             refusal: None,
@@ -228,16 +232,23 @@ impl ProposerTask {
                 }
                 ProposerEvent::Closed(connection) => self.pipelines.forget(connection),
                 ProposerEvent::LookedUp(id, answer) => {
-                    for connection in self.old_ids.store_result(id, answer) {
-                        self.requeue_held_commands(connection);
-                    }
+                    let waiting = self.old_ids.reads.finish(&id, answer);
+                    self.release(waiting);
                 }
-                ProposerEvent::FoundOfChange(id, connection, answer) => {
-                    self.changes.store_result(id, answer);
-                    self.requeue_held_commands(connection);
+                ProposerEvent::FoundOfChange(id, answer) => {
+                    let waiting = self.changes.reads.finish(&id, answer);
+                    self.release(waiting);
+                }
+                ProposerEvent::ReadEncryption(conversation, answer) => {
+                    let waiting = self.plaintext.reads.finish(&conversation, answer);
+                    self.release(waiting);
                 }
             }
         }
+    }
+
+    fn release(&mut self, connections: Vec<ConnectionId>) {
+        connections.into_iter().for_each(|connection| self.requeue_held_commands(connection));
     }
 
     /// Moves a connection's held-back commands to the front of the proposer's queue, ahead of any commands that arrived
@@ -273,6 +284,7 @@ impl ProposerTask {
         }
         self.refusal = self.reason_to_refuse_clients();
         self.enter_term(term);
+        self.plaintext.filter = self.core.read().0.own_row().encrypted.clone();
         let time = Timestamp::now(&self.core, &*self.clock);
         let mut entry = EntryInProgress::with_room_for(&self.pending, time, self.proposer.limits.entry_bytes_max);
         while let Some(work) = self.pending.pop_front() {
@@ -292,8 +304,7 @@ impl ProposerTask {
     /// commands that were waiting for results from the earlier term.
     fn enter_term(&mut self, term: u64) {
         if self.pipelines.enter_term(term) {
-            let connections: Vec<_> = self.held.keys().copied().collect();
-            connections.into_iter().for_each(|connection| self.requeue_held_commands(connection));
+            self.release(self.held.keys().copied().collect());
         }
     }
 
@@ -306,7 +317,11 @@ impl ProposerTask {
                 entry.tickets.extend(ticket);
                 return Some(rest);
             }
-            match self.evaluate(command, slot, &entry.time) {
+            let admission = match self.plaintext.suspect(command) {
+                None => self.evaluate(command, slot, &entry.time),
+                Some(conversation) => self.evaluate_plaintext(conversation, command, slot, &entry.time),
+            };
+            match admission {
                 CommandAdmission::Take => {
                     entry.push(command);
                     work.mark_command_added_to_entry();
@@ -347,6 +362,28 @@ impl ProposerTask {
         }
     }
 
+    /// Like `evaluate`, for a command with plaintext for a conversation that may be encrypted.
+    #[cold]
+    fn evaluate_plaintext(
+        &mut self,
+        conversation: ConversationId,
+        command: &mut Command,
+        slot: Option<PipelineSlot>,
+        time: &Timestamp,
+    ) -> CommandAdmission {
+        let is_encrypted =
+            match self.plaintext.is_encrypted(&self.core, &self.proposer, conversation, connection_of(slot)) {
+                Ok(is_encrypted) => is_encrypted,
+                Err(not_now) => return not_now.into(),
+            };
+        let admission = self.evaluate(command, slot, time);
+        if is_encrypted && matches!(admission, CommandAdmission::Take | CommandAdmission::TakeUndecided) {
+            plaintext::remove_text(command, &self.core.read().0);
+        }
+        admission
+    }
+
+    #[inline(always)]
     fn evaluate(&mut self, command: &mut Command, slot: Option<PipelineSlot>, time: &Timestamp) -> CommandAdmission {
         if let Some(refusal) = self.refusal.filter(|refusal| self.applies_to(*refusal, command)) {
             return CommandAdmission::Answer(Err(refusal));
@@ -499,8 +536,9 @@ impl ProposerTask {
     }
 
     fn refuse_all(&mut self, why: ProposalError) {
-        self.old_ids.clear();
-        self.changes.clear();
+        self.old_ids.reads.clear();
+        self.changes.reads.clear();
+        self.plaintext.reads.clear();
         let held = self.held.drain().flat_map(|(_, works)| works).collect::<Vec<_>>();
         for work in self.pending.drain(..).chain(held) {
             self.proposer.release_queue_capacity(work.queue_quota_usage());

@@ -86,6 +86,8 @@ pub use shard::calls::OpenCalls;
 #[doc(hidden)]
 pub use shard::clock::ClockHistory;
 pub use shard::clock::SKEW_MS;
+#[doc(hidden)]
+pub use shard::encrypted::EncryptedFilter;
 pub use shard::erasures::{ErasedRow, Erasure, Erasures};
 pub use shard::followers::{Follower, Followers};
 pub use shard::layout::{Layout, MergedSpan};

@@ -94,7 +94,9 @@ pub use crate::row::{CallDevice, OpenCall, OpenCalls};
 #[doc(hidden)]
 pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow, SeqPage, ThreadReply, ThreadRow};
 #[doc(hidden)]
-pub use crate::row::{DeviceKeys, Encryption, EnrolledDevice, IdentityRow, KeyLogItem, KeyLogItemKind, KeyLogRow};
+pub use crate::row::{
+    DeviceKeys, EncryptedFilter, Encryption, EnrolledDevice, IdentityRow, KeyLogItem, KeyLogItemKind, KeyLogRow,
+};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};

@@ -1,11 +1,12 @@
 //! Encoding of the rows that describe a shard itself: its log position, counters, outboxes and inboxes, and pending
 //! erasures.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use logstore::id::{Bucket, ConversationId, HistoryId, LogIndex, SegmentOrdinal, ShardId, TimeMs, UserId};
 use logstore::segment::Level;
 
 use super::StateRow;
+use super::value::{ROW_VERSION_WITH_FILTER, value};
 use crate::codec::{Fields, Malformed, Sink};
 use crate::row::{
     Begun, ClusterMetadata, EndedGeneration, ErasedRow, Erasure, Erasures, Figures, InboxRow, Layout, MergedSpan,
@@ -83,6 +84,16 @@ impl StateRow for ShardRow {
             floor: f.option(|f| f.u64().map(TimeMs))?,
             window: f.list(24, read_ended_generation)?,
             own: OwnRow::read(f)?,
+        })
+    }
+
+    fn encode(&self) -> Bytes {
+        if self.own.encrypted.is_empty() {
+            return self.encode_with_format_level();
+        }
+        value(ROW_VERSION_WITH_FILTER, |out| {
+            out.field(&self.own.encrypted);
+            out.put(&self.encode_with_format_level());
         })
     }
 

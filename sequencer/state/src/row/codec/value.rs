@@ -27,6 +27,9 @@ pub(crate) const ROW_VERSION_WITH_OPTIONAL_PARTS: u8 = 4;
 /// the format level, followed by the row's complete level 1 encoding, and from format level 6 on by the stage of the
 /// place index.
 pub(crate) const ROW_VERSION_WITH_FORMAT_LEVEL: u8 = 5;
+/// The encoding version of a shard's metadata row once the shard has an encrypted conversation. This encoding is the
+/// filter of those conversations, followed by the row's complete encoding without it.
+pub(crate) const ROW_VERSION_WITH_FILTER: u8 = 6;
 /// Initial buffer capacity, enough for most rows.
 const INITIAL_BUFFER_BYTES: usize = 128;
 
@@ -88,6 +91,11 @@ pub(crate) trait StateRow: Sized {
 
     /// The value's bytes.
     fn encode(&self) -> Bytes {
+        self.encode_with_format_level()
+    }
+
+    /// Encodes the row with the level prefix, if it states a level above the first.
+    fn encode_with_format_level(&self) -> Bytes {
         match self.stated_level() {
             Level::FIRST => self.encode_without_format_level(),
             level => value(ROW_VERSION_WITH_FORMAT_LEVEL, |out| {

@@ -3,6 +3,7 @@
 
 pub(super) mod calls;
 pub(super) mod clock;
+pub(super) mod encrypted;
 pub(super) mod erasures;
 pub(super) mod followers;
 pub(super) mod layout;

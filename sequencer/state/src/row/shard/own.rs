@@ -8,7 +8,8 @@ use logstore::id::{BodyHash, Bucket, HistoryId, NodeId, SeqId, ServerMsgId, Shar
 use super::split::SplitState;
 use crate::Level;
 use crate::row::{
-    ClockHistory, Erasures, Layout, OpenCalls, OpenStreams, PlaceIndexStage, ShardTable, Trimmed, Unfinished,
+    ClockHistory, EncryptedFilter, Erasures, Layout, OpenCalls, OpenStreams, PlaceIndexStage, ShardTable, Trimmed,
+    Unfinished,
 };
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
@@ -53,6 +54,9 @@ pub struct OwnRow {
     /// The conversations that have an open call.
     #[doc(hidden)]
     pub calls: OpenCalls,
+    /// The conversations that may be encrypted.
+    #[doc(hidden)]
+    pub encrypted: EncryptedFilter,
     /// The storage format version (level) that the shard uses.
     pub level: Level,
     /// The shard's progress in building the place index, which lists the shards on which each user has a conversation.
@@ -92,6 +96,7 @@ impl OwnRow {
             unfinished: Unfinished::default(),
             streams: OpenStreams::default(),
             calls: OpenCalls::default(),
+            encrypted: EncryptedFilter::default(),
             level: Level::FIRST,
             place_index: PlaceIndexStage::Off,
             splits: SplitState::default(),

@@ -42,6 +42,9 @@ impl ShardState {
             KeysChange::Share { ask, data } => self.add_share(command, *ask, data)?,
             KeysChange::Trim { after, pieces } => self.trim_key_log(conversation, *after, pieces),
         };
+        if is_changed {
+            self.own.encrypted.insert(conversation);
+        }
         let Some((body, hash)) = command.body().zip(command.hash()).filter(|_| is_changed) else {
             return Ok(Outcome::Done);
         };

@@ -19,7 +19,7 @@ use logstore::id::{Bucket, ConversationId, ShardId, UserId};
 use super::row::Row;
 use super::source::Scanned;
 use crate::codec::{Field, Fields, ListItem, Malformed, Sink, layout};
-use crate::row::{Key, Layout, OpenCalls, ShardRow, table_key};
+use crate::row::{Key, Layout, ShardRow, table_key};
 use crate::state::{Brought, MemberRangeRequest, Missing, ShardState, StateSource, StateView, StoredMembersPage};
 
 /// The rows that every excerpt holds.
@@ -84,7 +84,7 @@ impl ExcerptRequest {
         };
         let own_ranges = view.table().1.iter().filter(|(.., owner)| *owner == view.shard());
         ExcerptResponse {
-            rows: RESIDENT_KEYS.iter().chain(&self.rows).map(|key| view.row(key).map(without_calls)).collect(),
+            rows: RESIDENT_KEYS.iter().chain(&self.rows).map(|key| view.row(key).map(without_replica_data)).collect(),
             places: self.places.iter().map(|user| view.places_of(*user).into_vec()).collect(),
             members: self.members.iter().map(page).collect(),
             bans: self.bans.iter().map(page_of_bans).collect(),
@@ -94,10 +94,10 @@ impl ExcerptRequest {
     }
 }
 
-/// Only replicas use the shard's list of calls, which can be long.
-fn without_calls(mut row: Row) -> Row {
+/// Only replicas use the shard's list of calls and its filter of encrypted conversations, which can be long.
+fn without_replica_data(mut row: Row) -> Row {
     if let Row::Shard(shard) = &mut row {
-        shard.own.calls = OpenCalls::default();
+        (shard.own.calls, shard.own.encrypted) = Default::default();
     }
     row
 }

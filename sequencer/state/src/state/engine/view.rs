@@ -214,6 +214,12 @@ impl<'a> StateView<'a> {
         }
     }
 
+    /// Whether a conversation exists and is encrypted.
+    #[doc(hidden)]
+    pub fn is_encrypted(&self, conversation: ConversationId) -> bool {
+        self.conversation(conversation).is_some_and(|row| row.encryption().is_some())
+    }
+
     /// Checks that a message from this sender would be accepted now.
     pub fn check_may_write(&self, conversation: ConversationId, sender: UserId) -> Result<(), Refusal> {
         let row = self.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;

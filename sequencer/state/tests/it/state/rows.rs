@@ -427,6 +427,7 @@ fn any_shard_own_row() -> impl Strategy<Value = OwnRow> {
             if incarnation % 2 == 1 {
                 (own.level, own.place_index) = (skein_state::Level::SIXTH, PlaceIndexStage::Filled);
             }
+            (1..given).for_each(|n| own.encrypted.insert(ConversationId(u128::from(epoch) + u128::from(n))));
             if let Some(erasures) = erasures {
                 own.trimmed = Trimmed { day: 1, on_day: epoch / 2, ever: epoch / 2 };
                 own.erasures = erasures_of(erasures);

@@ -10,8 +10,8 @@ use logstore::id::{LogIndex, SeqId};
 use super::{Row, table_row};
 use crate::codec::{Field, Fields, Malformed, Sink};
 use crate::row::codec::value::{
-    ROW_VERSION_WITH_FORMAT_LEVEL, ROW_VERSION_WITH_OPTIONAL_PARTS, VERSION, VERSION_WITH_IMPORT_PROGRESS,
-    read_version, value,
+    ROW_VERSION_WITH_FILTER, ROW_VERSION_WITH_FORMAT_LEVEL, ROW_VERSION_WITH_OPTIONAL_PARTS, VERSION,
+    VERSION_WITH_IMPORT_PROGRESS, read_version, value,
 };
 use crate::row::codec::{StateRow, put_message_lifetimes, read_lifetimes};
 use crate::row::{Key, PlaceIndexStage, ShardRow, table_key};
@@ -73,7 +73,10 @@ impl Row {
     /// Decodes the value stored under `key`.
     pub fn decode(key: &Key, bytes: &[u8]) -> Result<Row, Malformed> {
         let mut f = Fields::new(bytes, 0);
-        let has_level = *key == Key::Shard && bytes.first() == Some(&ROW_VERSION_WITH_FORMAT_LEVEL);
+        let has_prefix = |f: &Fields<'_>, version| *key == Key::Shard && bytes.get(f.at()) == Some(&version);
+        let has_filter = has_prefix(&f, ROW_VERSION_WITH_FILTER);
+        let encrypted = if has_filter { f.u8().and_then(|_| f.field())? } else { Default::default() };
+        let has_level = has_prefix(&f, ROW_VERSION_WITH_FORMAT_LEVEL);
         let level = if has_level { f.u8().and_then(|_| f.field())? } else { Level::FIRST };
         let version = read_version(&mut f)?;
         let is_known = match key {
@@ -92,7 +95,7 @@ impl Row {
             Key::Inbox(_) => Row::Inbox(StateRow::decode(version, &mut f)?),
             Key::Shard => {
                 let mut row = ShardRow::decode(version, &mut f)?;
-                row.own.level = level;
+                (row.own.level, row.own.encrypted) = (level, encrypted);
                 if level >= Level::SIXTH {
                     row.own.place_index = PlaceIndexStage::read_from_row(&mut f)?;
                 }
