@@ -168,8 +168,13 @@ impl Calls {
 
     /// Keeps a call alive, and relays a signal to the other device once the call is answered.
     pub async fn signal(self: &Arc<Self>, from: Endpoint, signal: CallSignal) -> Result<CallView, RequestError> {
-        self.check_signal_length(&signal).await?;
+        check_signal_length(&signal, ENCRYPTED_SIGNAL_BYTES_MAX)?;
         self.core.check_user_rate(&self.signals, require_number(from)?.user, "too many call signals").await?;
+        if let Err(too_long) = check_signal_length(&signal, SIGNAL_BYTES_MAX) {
+            let id = signal.conversation;
+            let is_envelope = |state: &StateView<'_>| state.is_encrypted(id).then_some(()).ok_or(too_long.clone());
+            self.core.check_state_with_fresh_retry(self.core.shard_of(id), is_envelope).await?;
+        }
         let call = self.read(from.user, signal.conversation, require_seq(signal.seq)?).await?;
         let call = self.keep_alive(from, call).await?;
         match call.peer_of(from) {
@@ -178,18 +183,6 @@ impl Calls {
             Err(_) => {}
         }
         Ok(call.view(from))
-    }
-
-    async fn check_signal_length(
-        &self,
-        CallSignal { conversation, data, .. }: &CallSignal,
-    ) -> Result<(), RequestError> {
-        let is_encrypted = |state: &StateView<'_>| state.conversation(*conversation)?.encryption().map(drop);
-        let fits = data.len() <= SIGNAL_BYTES_MAX
-            || (data.len() <= ENCRYPTED_SIGNAL_BYTES_MAX
-                && self.core.shard_of(*conversation).read_linearizable(is_encrypted).await?.is_some());
-        let why = || format!("the signal is too long: at most {SIGNAL_BYTES_MAX} bytes");
-        fits.then_some(()).ok_or_else(|| RequestError::new(Code::TooLong, why()))
     }
 
     /// Cancels, declines or hangs up a call. Without `is_forced`, only its own devices can hang up.
@@ -228,7 +221,7 @@ impl Calls {
                 state.conversation(conversation).and_then(|row| row.call()).map_or(user, |call| call.caller.user);
             match state.check_may_write(conversation, writer) {
                 _ if is_group && !is_active? => Err(not_member_error()),
-                _ if is_group && state.conversation(conversation).is_some_and(|row| row.encryption().is_some()) => {
+                _ if is_group && state.is_encrypted(conversation) => {
                     Err(RequestError::new(Code::NotAllowed, "an encrypted group has no calls: LiveKit could listen"))
                 }
                 Ok(()) => Ok(true),
@@ -322,6 +315,12 @@ fn require_number(endpoint: Endpoint) -> Result<Endpoint, RequestError> {
 fn require_seq(seq: SeqId) -> Result<SeqId, RequestError> {
     let missing = || RequestError::new(Code::BadField, "seq_id: must be that of the call's message");
     (seq != SeqId(0)).then_some(seq).ok_or_else(missing)
+}
+
+/// The error names the limit on the signal's text, also if `most` allows for an envelope.
+fn check_signal_length(signal: &CallSignal, most: usize) -> Result<(), RequestError> {
+    let why = || format!("the signal is too long: at most {SIGNAL_BYTES_MAX} bytes");
+    (signal.data.len() <= most).then_some(()).ok_or_else(|| RequestError::new(Code::TooLong, why()))
 }
 
 fn call_ended() -> RequestError {

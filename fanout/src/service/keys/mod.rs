@@ -17,6 +17,7 @@ mod roster;
 
 use std::sync::Arc;
 
+use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::{Encryption, StateView};
 use sequencer::{ChangeKeys, Command, KeysChange, Level, Refusal};
@@ -24,7 +25,7 @@ use sequencer::{ChangeKeys, Command, KeysChange, Level, Refusal};
 use super::conversation::direct::OpenDirectCache;
 use super::message::check_destination_conversation;
 use super::rate_limit::{Rate, RateLimiter};
-use super::{ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
+use super::{Outgoing, ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
 use crate::read::summary::peer_of;
 use crate::{Code, RequestError};
 
@@ -91,16 +92,25 @@ impl Keys {
 impl ServiceContext {
     /// Whether a conversation is encrypted, as far as this replica knows.
     pub(super) async fn is_encrypted(&self, conversation: ConversationId) -> Result<bool, RequestError> {
-        Ok(self.shard_of(conversation).look(|state| encryption_of(state, conversation).is_ok()).await?)
+        Ok(self.shard_of(conversation).look(|state| state.is_encrypted(conversation)).await?)
     }
 
-    /// Checks that these users may join a group, if it is encrypted.
+    /// Refuses a text for an encrypted conversation, before a hook or the log gets it.
+    pub(super) async fn check_not_plaintext(&self, message: &Outgoing) -> Result<(), RequestError> {
+        if message.kind.plain() != RecordKind::ENCRYPTED && self.is_encrypted(message.conversation).await? {
+            return Err(Refusal::Encrypted.into());
+        }
+        Ok(())
+    }
+
+    /// Checks that these users may join a group, if it is encrypted. A join that races with the encryption is not checked:
+    /// that member can read from their enrolment on.
     pub(super) async fn check_encrypted_joins(
         &self,
         group: ConversationId,
         users: &[UserId],
     ) -> Result<(), RequestError> {
-        if users.is_empty() {
+        if users.is_empty() || !self.is_encrypted(group).await? {
             return Ok(());
         }
         let joining = |state: &StateView<'_>| {

@@ -14,10 +14,12 @@ use futures::future::join_all;
 use hashbrown::HashMap;
 use logstore::RecordKind;
 use logstore::id::{ConversationId, MediaId, SeqId, TimeMs, UserId};
+use sequencer::state::StateView;
 use sequencer::{MediaStep, MessageName, Record};
+use skein_model::MediaAbout;
 use tokio::runtime::Handle;
 
-use super::{Media, no_such_media};
+use super::{Media, metadata, no_such_media};
 use crate::service::message::send::Done;
 use crate::service::message::{Outgoing, SendOutcome};
 use crate::{Code, RequestError, extras};
@@ -125,12 +127,28 @@ impl Media {
         }
     }
 
+    /// Refuses an encrypted file in a plain conversation, where no message would have its key.
+    async fn check_readable_in(&self, conversation: ConversationId, about: &MediaAbout) -> Result<(), RequestError> {
+        let may_be_encrypted = ![conversation, ConversationId::default()].contains(&about.conversation)
+            && !metadata::is_described(about)
+            && self.core.is_encrypted(about.conversation).await?;
+        if !may_be_encrypted {
+            return Ok(());
+        }
+        let why = "the file is encrypted, and this conversation is not: upload the file again";
+        let has_keys = |state: &StateView<'_>| {
+            state.is_encrypted(conversation).then_some(()).ok_or_else(|| RequestError::new(Code::NotAllowed, why))
+        };
+        self.core.check_state_with_fresh_retry(self.core.shard_of(conversation), has_keys).await
+    }
+
     async fn record_reference(&self, message: MessageName, media: MediaId) -> Result<(), RequestError> {
         let row = self.require_media_row(media).await?;
         if !self.may_attach_media_to_message(message.sender, media, &row).await? {
             return Err(no_such_media());
         }
         self.check_uploaded(media, &row).await?;
+        self.check_readable_in(message.conversation, &row.about).await?;
         let messages_max = u32::try_from(self.core.limits.media_messages).unwrap_or(u32::MAX);
         let refer = MediaStep::Refer { media, owner: row.owner, message, messages_max };
         let mut noted = self.execute_media_command(refer.clone()).await;

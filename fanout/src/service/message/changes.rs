@@ -79,13 +79,17 @@ impl Messages {
             }
         };
         let as_sent = self.new_version(&message, name, new, keeps_extra).await?;
+        super::envelope::check_edit(as_sent.kind, &as_sent.body)?;
         if let Some(fault) = check_message(&self.core.limits, user, &as_sent) {
             return Err(fault);
         }
         check_edit_adds_no_media(&message, &as_sent)?;
         self.sender.check_not_watching_bot(user, conversation).await?;
         self.sender.check_rate(conversation).await?;
-        let checked = self.sender.check_edit(user, seq, &as_sent).await;
+        let mut checked = self.core.check_not_plaintext(&as_sent).await;
+        if checked.is_ok() {
+            checked = self.sender.check_edit(user, seq, &as_sent).await;
+        }
         let Outgoing { kind, body: content, .. } = as_sent;
         let edit = Edit { conversation, actor: user, request, checked_upto: 0, until, seq, kind, content };
         self.change_if(checked, conversation, Command::Edit(Box::new(edit))).await

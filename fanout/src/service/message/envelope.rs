@@ -3,6 +3,7 @@
 //! Invariant: no text is stored beside an envelope.
 
 use logstore::RecordKind;
+use sequencer::Refusal;
 use skein_key_formats::KeyId;
 use skein_model::FIXED_LIMITS;
 
@@ -20,6 +21,12 @@ pub(super) fn check(limits: &Limits, kind: RecordKind, body: &[u8]) -> Option<Re
         return Some(RequestError::new(Code::BadField, format!("content: {error}")));
     }
     kind.has_extras().then(|| extras::validate_extras(said).or_else(|| refuse_texts(Extras::of(kind, body))))?
+}
+
+/// Refuses the edit of an encrypted message by a client without encryption, which sends text in the envelope's place.
+pub(super) fn check_edit(kind: RecordKind, body: &[u8]) -> Result<(), RequestError> {
+    let is_text = kind.plain() == RecordKind::ENCRYPTED && KeyId::of_envelope(extras::split(kind, body).1).is_err();
+    if is_text { Err(Refusal::Encrypted.into()) } else { Ok(()) }
 }
 
 fn refuse_texts(Extras { preview, extra, reply_to, .. }: Extras) -> Option<RequestError> {

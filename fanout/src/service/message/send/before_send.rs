@@ -1,20 +1,29 @@
 //! Applies the pre-send hook's verdicts to messages before they are proposed. The hook itself is in
 //! [`crate::outbound::before_send`].
+//!
+//! Invariant: the hook is not shown plaintext for an encrypted conversation, whose shard refuses it in any case.
 
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
+use sequencer::Level;
+use sequencer::state::StateView;
 
 use super::verdicts::Verdicts;
 use super::{SendRequest, Sender};
-use crate::outbound::before_send::{BeforeSend, PendingVerdicts, Question, Verdict};
-use crate::service::Outgoing;
+use crate::outbound::before_send::{BeforeSend, Question, Verdict};
+use crate::scheduling::concurrent::run_concurrently;
+use crate::service::{Outgoing, ServiceContext};
 use crate::{Code, RequestError};
 
-/// The messages of a send request that are waiting for the pre-send hook to allow or refuse them.
-pub(super) struct MessagesAwaitingHook {
-    asked: PendingVerdicts,
-    /// The index of each checked message in the request's list of messages.
-    positions: Vec<usize>,
-}
+/// The hook's check of a request's messages. It runs whether or not it is awaited.
+pub(super) struct MessagesAwaitingHook(BoxFuture<'static, Verdicts>);
+
+/// A message for the hook, and its index in the request's list of messages.
+type Asked = (usize, Question);
 
 impl Sender {
     /// Installs the pre-send hook. Only the first call has an effect.
@@ -33,14 +42,21 @@ impl Sender {
         refused: &[ConversationId],
     ) -> Option<Box<MessagesAwaitingHook>> {
         let before = self.core.before_send.get()?;
-        let (mut positions, mut questions) = (Vec::new(), Vec::new());
+        let mut asked = Vec::new();
         for (position, message) in messages.iter().enumerate() {
             if before.applies_to(message) && !refused.contains(&message.conversation) {
-                positions.push(position);
-                questions.push(Question { sender, message: message.clone(), edits: SeqId(0) });
+                asked.push((position, Question { sender, message: message.clone(), edits: SeqId(0) }));
             }
         }
-        (!questions.is_empty()).then(|| Box::new(MessagesAwaitingHook { asked: before.ask(questions), positions }))
+        if asked.is_empty() {
+            return None;
+        }
+        if asked.iter().all(|(_, question)| is_known_to_be_visible(&self.core, &question.message)) {
+            return Some(Box::new(MessagesAwaitingHook(ask(before, asked, Verdicts::default()).boxed())));
+        }
+        let (check, verdicts) = ask_unless_encrypted(self.core.clone(), asked).remote_handle();
+        tokio::spawn(check);
+        Some(Box::new(MessagesAwaitingHook(verdicts.boxed())))
     }
 
     /// Runs the pre-send hook on the new content of an edited message.
@@ -61,14 +77,65 @@ impl Sender {
 /// Waits for the pre-send hook's verdicts on a request's messages and applies them.
 pub(super) async fn await_and_apply_verdicts(mut request: SendRequest) -> SendRequest {
     let Some(judged) = request.judged.take() else { return request };
-    let MessagesAwaitingHook { asked, positions } = *judged;
+    judged.0.await.apply_to(request)
+}
+
+/// Whether the memory of a replica that is in touch with its leader shows that the hook may see a message.
+fn is_known_to_be_visible(core: &ServiceContext, Outgoing { conversation, kind, .. }: &Outgoing) -> bool {
+    let is_plain = |state: &StateView<'_>| {
+        !state.own_row().encrypted.may_contain(*conversation) || !state.is_encrypted(*conversation)
+    };
+    let none_is_encrypted = || core.sequencer.level() < Level::ELEVENTH;
+    let shard = core.shard_of(*conversation);
+    kind.plain() == RecordKind::ENCRYPTED
+        || shard.look_in_memory(is_plain).filter(|_| shard.is_current()).unwrap_or_else(none_is_encrypted)
+}
+
+/// Reads the conversations of the messages that have plaintext, and leaves out those for an encrypted one.
+async fn ask_unless_encrypted(core: Arc<ServiceContext>, mut asked: Vec<Asked>) -> Verdicts {
+    let is_plaintext = |message: &Outgoing| message.kind.plain() != RecordKind::ENCRYPTED;
+    let plaintexts = asked.iter().map(|(_, question)| &question.message).filter(|message| is_plaintext(message));
+    let mut conversations = Vec::from_iter(plaintexts.map(|message| message.conversation));
+    conversations.sort_unstable();
+    conversations.dedup();
+    let are_encrypted = run_concurrently(conversations.iter().map(|id| is_encrypted(&core, *id)).collect()).await;
     let mut verdicts = Verdicts::default();
-    for (position, verdict) in positions.into_iter().zip(asked.verdicts().await) {
-        match verdict {
-            Ok(Verdict::Allow) => {}
-            Ok(Verdict::Refuse { reason }) => verdicts.refuse(position, RequestError::new(Code::Declined, reason)),
-            Err(fault) => verdicts.postpone(position, request.messages[position].conversation, fault),
+    asked.retain(|(position, Question { message, .. })| {
+        match conversations.binary_search(&message.conversation).map(|at| &are_encrypted[at]) {
+            Ok(Ok(is_encrypted)) => !(*is_encrypted && is_plaintext(message)),
+            Ok(Err(fault)) => {
+                verdicts.postpone(*position, message.conversation, fault.clone());
+                false
+            }
+            Err(_) => true,
         }
+    });
+    match core.before_send.get().filter(|_| !asked.is_empty()) {
+        Some(before) => ask(before, asked, verdicts).await,
+        None => verdicts,
     }
-    verdicts.apply_to(request)
+}
+
+async fn is_encrypted(core: &ServiceContext, conversation: ConversationId) -> Result<bool, RequestError> {
+    let shard = core.shard_of(conversation);
+    if !shard.is_current() {
+        shard.read_barrier().await?;
+    }
+    core.is_encrypted(conversation).await
+}
+
+/// Submits the messages at once. The future adds the hook's answers to `verdicts`.
+fn ask(before: &BeforeSend, asked: Vec<Asked>, mut verdicts: Verdicts) -> impl Future<Output = Verdicts> + use<> {
+    let places = Vec::from_iter(asked.iter().map(|(position, question)| (*position, question.message.conversation)));
+    let pending = before.ask(asked.into_iter().map(|(_, question)| question).collect());
+    async move {
+        for ((position, conversation), verdict) in places.into_iter().zip(pending.verdicts().await) {
+            match verdict {
+                Ok(Verdict::Allow) => {}
+                Ok(Verdict::Refuse { reason }) => verdicts.refuse(position, RequestError::new(Code::Declined, reason)),
+                Err(fault) => verdicts.postpone(position, conversation, fault),
+            }
+        }
+        verdicts
+    }
 }

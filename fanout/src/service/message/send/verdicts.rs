@@ -28,7 +28,7 @@ impl Verdicts {
         self.refused.push((position, fault));
     }
 
-    /// Notes that a message could not be checked. Positions must ascend.
+    /// Notes that a message could not be checked. The positions of one conversation must ascend.
     pub fn postpone(&mut self, position: usize, conversation: ConversationId, fault: RequestError) {
         self.unchecked.entry(conversation).or_insert((position, fault));
     }
