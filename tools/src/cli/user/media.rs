@@ -13,7 +13,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::identity::{Authenticated, Identity};
 use super::send::Recipient;
-use super::target::OptionalTarget;
+use super::target::{OptionalTarget, refuse_if_encrypted};
 use crate::common::exit::Failure;
 use crate::common::mime::guess_mime_type;
 use crate::common::output::{GlobalOptions, Printer, Row};
@@ -82,6 +82,7 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
     match command {
         Command::Put { file, to, mime } => {
             let conversation = to.target().find(&signed).await?;
+            refuse_if_encrypted(&signed.connection, conversation).await?;
             let (media, about) = upload(&signed, &transfers, &file, conversation, mime).await?;
             printer.one(&MediaRow::of(media, &about))
         }

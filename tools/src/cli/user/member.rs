@@ -7,7 +7,7 @@ use gateway::client::NewMarks;
 use logstore::id::SeqId;
 
 use super::identity::Identity;
-use super::target::Target;
+use super::target::{Target, refuse_if_encrypted};
 use crate::common::exit::Failure;
 use crate::common::output::GlobalOptions;
 
@@ -61,6 +61,9 @@ pub async fn run(args: Args, globals: &GlobalOptions) -> Result<(), Failure> {
     let signed = Identity::of(globals)?.connect().await?;
     let (connection, conversation) = (&signed.connection, args.target.find(&signed).await?);
     let SettingsArgs { pinned, archived, unread, hidden, mute_for, clear_upto, draft } = args.how;
+    if draft.as_ref().is_some_and(|text| !text.is_empty()) {
+        refuse_if_encrypted(connection, conversation).await?;
+    }
     let muted_until = mute_for.map(|time| signed.until(time));
     connection.set_conversation(conversation, NewMarks { pinned, muted_until, archived, unread, hidden }).await?;
     if let Some(upto) = clear_upto {

@@ -59,12 +59,18 @@ impl Target {
         }
     }
 
-    /// Like `open`, but fails if the conversation is encrypted, before the server has seen any text for it.
+    /// Like `open`, but fails if the conversation is encrypted.
     pub(super) async fn open_plain(&self, signed: &Authenticated) -> Result<ConversationId, Failure> {
         let conversation = self.open(signed).await?;
-        signed.connection.ask_if_takes_plaintext(conversation).await?;
-        Ok(conversation)
+        refuse_if_encrypted(&signed.connection, conversation).await.map(|()| conversation)
     }
+}
+
+/// Fails for an encrypted conversation, before the server has seen any text for it.
+pub(super) async fn refuse_if_encrypted(connection: &Connection, conversation: ConversationId) -> Result<(), Failure> {
+    let why = "not_allowed: the conversation is end-to-end encrypted, and the command line has no keys; use the web client \
+               or an app";
+    connection.ask_if_takes_plaintext(conversation).await.map_err(|_| Failure::Refused(anyhow!(why)))
 }
 
 impl OptionalTarget {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use skein_ids::{ConversationId, ConversationName, SeqId};
+use skein_ids::{ConversationId, SeqId};
 use skein_model::Code;
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
@@ -36,13 +36,11 @@ impl Connection {
         std::mem::take(&mut encrypted.listed)
     }
 
-    /// Fails if the conversation is encrypted. It asks the server about a group, and expects a 1:1 to have been opened.
+    /// Fails if the server says that the conversation is encrypted.
     #[doc(hidden)]
     pub async fn ask_if_takes_plaintext(&self, conversation: ConversationId) -> Result<(), Error> {
         let request = proto::GetRoster { conversation: conversation_id_to_wire(conversation) };
-        if let Some(ConversationName::Group(_)) = conversation.name()
-            && let Ok(roster) = self.call::<proto::Roster>(Operation::GetRoster, &request).await
-        {
+        if let Ok(roster) = self.call::<proto::Roster>(Operation::GetRoster, &request).await {
             self.handle.shared.encrypted.lock().all.insert(conversation, SeqId(roster.encrypted_from));
         }
         self.check_takes_plaintext(conversation)
@@ -50,7 +48,7 @@ impl Connection {
 
     /// Fails if the conversation is known to be encrypted.
     pub(crate) fn check_takes_plaintext(&self, conversation: ConversationId) -> Result<(), Error> {
-        let why = "the conversation is encrypted, and this request would show its text to the server";
+        let why = "the conversation is end-to-end encrypted, and this request would show its text to the server";
         match self.handle.shared.encrypted.lock().all.contains_key(&conversation) {
             true => Err(Refusal::local(Code::NotAllowed, why.into()).into()),
             false => Ok(()),

@@ -8,6 +8,7 @@ use serde::Serialize;
 use super::{MessageRef, request_id};
 use crate::cli::user::identity::Identity;
 use crate::cli::user::record::{RecordRow, UserNameCache};
+use crate::cli::user::target::refuse_if_encrypted;
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, Printer, Row, escape_controls};
 
@@ -74,6 +75,7 @@ pub async fn edit(args: EditArgs, globals: &GlobalOptions, printer: &mut Printer
     let message = args.place.parse_ids()?;
     let connection = Identity::of(globals)?.connect().await?.connection;
     let (conversation, seq) = message;
+    refuse_if_encrypted(&connection, conversation).await?;
     let query = HistoryQuery { conversation, from: seq, to: seq, limit: 1, newest_first: false };
     let now = connection.history(query).await?.records.into_iter().next();
     let mut extras = now.map_or_else(Extras::default, |record| Extras { preview: String::new(), ..record.extras });
