@@ -226,6 +226,7 @@ operations! {
         EncryptConversation = 400, "conversation.encrypt", EncryptConversation => EncryptedFrom, User, Repeats,
             refuses Forbidden NoSuchUser NoSuchConversation NotMember NotAllowed LimitReached Muted AdminsPost,
             limits encrypted_members shard_effects,
+            frame_bounds EncryptConversation.authorization,
             handler keys::encrypt;
         /// Returns the caller's identity and enrolled devices.
         GetAccountKeys = 401, "keys.account", GetAccountKeys => AccountKeys, User, Reads,

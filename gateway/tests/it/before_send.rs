@@ -19,7 +19,7 @@ use crate::backend_api::{Api, text};
 use crate::external_login::Issuer;
 use crate::raw::{register, start_with};
 
-const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
+pub const SECRET: &str = "whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw";
 
 /// A node with a mock hook, and two users.
 struct Fixture {
@@ -87,7 +87,7 @@ impl Fixture {
 }
 
 /// Starts a server that reports each item of a request's `list`, and answers with a verdict on it. Returns its URL.
-async fn start_receiver(list: &'static str, refuses_all: Arc<AtomicBool>) -> (String, UnboundedReceiver<Value>) {
+pub async fn start_receiver(list: &'static str, refuses_all: Arc<AtomicBool>) -> (String, UnboundedReceiver<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, (report, reported)) = (format!("http://{}", listener.local_addr().unwrap()), unbounded_channel());
     let answer = move |body: String| async move {

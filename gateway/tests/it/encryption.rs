@@ -1,15 +1,24 @@
 //! The server's rules for end-to-end encryption. It cannot read an entry's data, so these entries have only real headers.
 
+use std::path::Path;
+use std::time::Duration;
+
 use bytes::Bytes;
 use fanout::Code;
+use fanout::before_send::AskedIn;
+use gateway::config::{Config, Span};
 use gateway::node::Node;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
+use logstore::RecordKind;
 use logstore::id::{ConversationId, UserId};
 use prost::Message;
+use serde_json::json;
 use skein_keys::{Device, DeviceId, Header, KeyId, RecoveryKey};
 
-use crate::raw::{Raw, create_group, new_id, register, start, start_with, text_message};
+use crate::backend_api::Api;
+use crate::before_send::{SECRET, start_receiver};
+use crate::raw::{Raw, create_group, new_id, open, register, start, start_with, text_message};
 
 static PIECE: [u8; 32_768] = [7; 32_768];
 
@@ -22,9 +31,6 @@ async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the
     let first = ada.restart(&group).await.unwrap();
     let stored = ada.seal(&group, first);
     assert_eq!(ada.send(stored.clone()).await, Ok(()));
-    assert_eq!(ada.send(text_message(&group, "plain")).await, Err(Code::NotAllowed));
-    let draft = proto::SetDraft { conversation: group.clone(), text: "plain".into() };
-    assert_eq!(ada.ask(Operation::SetDraft, &draft).await, Err(Code::NotAllowed));
 
     ada.change(Operation::AddMembers, &group, cam.user).await.unwrap();
     assert_eq!(ada.send(ada.seal(&group, first)).await, Err(Code::StaleKey));
@@ -37,6 +43,8 @@ async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the
         ..Default::default()
     };
     assert_eq!(ada.ask(Operation::EditMessage, &edit).await, Err(Code::StaleKey));
+    let plain = proto::EditMessage { content: "plain".into(), ..edit };
+    assert_eq!(ada.ask(Operation::EditMessage, &plain).await, Err(Code::NotAllowed));
 
     let second = ada.restart(&group).await.unwrap();
     ada.change(Operation::RemoveMembers, &group, ben.user).await.unwrap();
@@ -49,6 +57,64 @@ async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the
     let fourth = ada.restart(&group).await.unwrap();
     ada.enroll(2).await.unwrap();
     assert_eq!(ada.send(ada.seal(&group, fourth)).await, Err(Code::StaleKey));
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn refused_plaintext_reaches_neither_the_journal_nor_the_hook_even_if_the_conversation_is_on_disk() {
+    let (dir, secret_file) = (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let (url, mut asked) = start_receiver("messages", Default::default()).await;
+    std::fs::write(&secret_file, SECRET).unwrap();
+    // The hook's check loads the row of the 1:1, so that of the group is left to the leader.
+    let configure = |config: &mut Config| {
+        (config.before_send.url, config.before_send.secret_file) = (url.clone(), secret_file.path().into());
+        (config.before_send.conversations, config.before_send.deadline) =
+            (AskedIn::Direct, Span(Duration::from_secs(10)));
+    };
+    let mut node = start_with(dir.path(), configure).await;
+    let [mut ada, ben, mut cam] = Member::enrolled(&node, ["ada", "ben", "cam"]).await;
+    let (group, direct) = (create_group(&mut ada.raw, "secret", &[ben.user]).await, open(&mut ada.raw, "ben").await);
+    let (plain, mut earlier) = (open(&mut ada.raw, "cam").await, Vec::new());
+    for conversation in [&group, &direct] {
+        let message = text_message(conversation, "marzipan");
+        let send = proto::Send { messages: vec![message.clone()], ..Default::default() };
+        earlier.push((ada.raw.call::<proto::SendReply>(Operation::Send, &send).await.unwrap().seq_ids[0], message));
+        ada.encrypt(conversation).await.unwrap();
+    }
+
+    for _ in 0..2 {
+        for (seq_id, stored) in &earlier {
+            let (conversation, text) = (&stored.conversation, "anchovy");
+            assert_eq!(ada.send(text_message(conversation, text)).await, Err(Code::NotAllowed));
+            assert_eq!(cam.send(text_message(conversation, text)).await, Err(Code::NotMember));
+            let draft = proto::SetDraft { conversation: conversation.clone(), text: text.into() };
+            assert_eq!(ada.ask(Operation::SetDraft, &draft).await, Err(Code::NotAllowed));
+            let (conversation, content) = (conversation.clone(), text.into());
+            let edit = proto::EditMessage {
+                conversation,
+                seq_id: *seq_id,
+                request_id: new_id(),
+                content,
+                ..Default::default()
+            };
+            assert_eq!(ada.ask(Operation::EditMessage, &edit).await, Err(Code::NotAllowed));
+            assert_eq!(ada.send(stored.clone()).await, Ok(()), "a retry from before the encryption");
+            assert_eq!(ada.send(text_message(&plain, "marzipan")).await, Ok(()));
+            assert!(!journal_holds(
+                dir.path(),
+                &sequencer::Send::hash_of(RecordKind::TEXT, b"anchovy").0.to_le_bytes()
+            ));
+            let other = proto::Outgoing { content: "anchovy paste".into(), ..stored.clone() };
+            assert_eq!(ada.send(other).await, Err(Code::IdempotencyConflict));
+        }
+        assert_eq!([b"marzipan", &b"anchovy"[..]].map(|text| journal_holds(dir.path(), text)), [true, false]);
+        Api::admin(&node).ok("admin.seal_shards", json!({})).await;
+        node.drain().await;
+        node = start_with(dir.path(), configure).await;
+        (ada.raw, cam.raw) = (Raw::signed_in(&node, &ada.token).await, Raw::signed_in(&node, &cam.token).await);
+    }
+    let contents = Vec::from_iter(std::iter::from_fn(|| asked.try_recv().ok()).map(|mut one| one["content"].take()));
+    assert_eq!(contents, ["marzipan"; 5]);
     node.drain().await;
 }
 
@@ -209,6 +275,36 @@ async fn a_user_cannot_keep_changing_a_groups_keys_by_joining() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_member_can_encrypt_a_group_only_with_the_signature_of_an_admins_device_that_was_not_removed() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let [mut ada, mut ben, mut cam] = Member::enrolled(&node, ["ada", "ben", "cam"]).await;
+    let group = create_group(&mut ada.raw, "secret", &[ben.user]).await;
+    let id = ConversationId::from_bytes(group[..].try_into().unwrap());
+    let removal = proto::RemoveEnrolledDevice { enrolled: ada.device.id().0.to_vec().into() };
+    ada.ask(Operation::RemoveEnrolledDevice, &removal).await.unwrap();
+    let lost_in_a_restore = enrolment(&ada.key, ada.user, 5).0;
+    let impostor = enrolment(&RecoveryKey::generate(), ada.user, 5).0;
+
+    let valid = lost_in_a_restore.authorize(id).encode();
+    let invalid = [
+        ben.device.authorize(id).encode(),
+        ada.device.authorize(id).encode(),
+        impostor.authorize(id).encode(),
+        lost_in_a_restore.authorize(ConversationId::group(1)).encode(),
+        valid[1..].to_vec(),
+    ];
+    for authorization in invalid {
+        assert_eq!(ben.encrypt_with(&group, authorization).await, Err(Code::NotAllowed));
+    }
+    assert_eq!(cam.encrypt_with(&group, valid.clone()).await, Err(Code::NoSuchConversation));
+    ben.encrypt_with(&group, valid.clone()).await.unwrap();
+    let record = ben.raw.history(&group).await.into_iter().find(|record| record.kind == 137).unwrap();
+    assert_eq!((record.sender, &record.content[1..]), (ada.user, &valid[..]));
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_operator_can_forbid_new_encryption() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
@@ -260,8 +356,13 @@ impl Member {
     }
 
     async fn encrypt(&mut self, conversation: &Bytes) -> Result<(), Code> {
-        self.ask(Operation::EncryptConversation, &proto::EncryptConversation { conversation: conversation.clone() })
-            .await
+        self.encrypt_with(conversation, Vec::new()).await
+    }
+
+    async fn encrypt_with(&mut self, conversation: &Bytes, authorization: Vec<u8>) -> Result<(), Code> {
+        let request =
+            proto::EncryptConversation { conversation: conversation.clone(), authorization: authorization.into() };
+        self.ask(Operation::EncryptConversation, &request).await
     }
 
     async fn encrypted_group(&mut self, members: &[u64]) -> Bytes {
@@ -351,6 +452,11 @@ fn enrolment(key: &RecoveryKey, user: u64, serial: u32) -> (Device, proto::Enrol
     };
     let request = proto::EnrollDevice { device: keys(&device), recovery: keys(&recovery), ..Default::default() };
     (device, request)
+}
+
+fn journal_holds(data_dir: &Path, bytes: &[u8]) -> bool {
+    let files = std::fs::read_dir(data_dir.join("journal")).unwrap().flatten();
+    files.flat_map(|file| std::fs::read(file.path())).any(|file| memchr::memmem::find(&file, bytes).is_some())
 }
 
 fn piece(conversation: &Bytes) -> proto::UploadKeyPiece {

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use crate::DeviceId;
 
-/// Why an operation failed. A failed operation has changed nothing.
+/// The error of an operation. A failed operation has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {

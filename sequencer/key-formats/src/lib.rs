@@ -3,6 +3,7 @@
 //! The crate decrypts nothing, so the server links no MLS library. Clients use it through `skein-keys`, which also has
 //! its tests.
 
+mod authorization;
 mod credential;
 mod device_id;
 mod error;
@@ -11,6 +12,7 @@ mod message;
 #[doc(hidden)]
 pub mod primitives;
 
+pub use authorization::Authorization;
 pub use credential::{Credential, Identity};
 pub use device_id::DeviceId;
 pub use error::Error;

@@ -15,7 +15,7 @@ use skein_ids::{ClientMsgId, ConversationId, UserId};
 use crate::primitives::{Fields, sign, verify};
 use crate::{Credential, Error, KeyId, require};
 
-/// How much longer an envelope is than its payload.
+/// The bytes that an envelope adds to its payload.
 pub const ENVELOPE_OVERHEAD_BYTES: usize = 133;
 
 /// The fields of a message's record that its signature covers.

@@ -5,10 +5,11 @@
 use std::sync::Arc;
 
 use skein_client::store::{Client, Page, RecoveryKey, Store, Updates};
-use skein_client::{ConversationId, Record, SessionOptions};
+use skein_client::{ConversationId, MessageClock, Outgoing, Record, SessionOptions};
 use skein_test_support::{wait_for, within_timeout};
 
 use crate::released_data::{assert_exports, unpack};
+use crate::support::search::{found_in_files, secret};
 use crate::support::test_node::TestNode;
 
 /// Each is under another key.
@@ -36,38 +37,73 @@ fn an_encrypted_group_of_level_11_opens_on_its_device_and_with_the_recovery_key_
 }
 
 #[test]
-fn a_device_encrypts_again_what_a_restore_has_made_plain_and_the_command_line_sends_no_text_there() {
+fn a_members_device_encrypts_again_what_a_restore_has_made_plain_and_the_command_line_sends_no_text_there() {
     let (node, runtime, store) =
         (TestNode::new(), tokio::runtime::Runtime::new().unwrap(), Store::in_memory().unwrap());
     let start = |node: &TestNode, name: &str, store: &Store| {
         Client::start(&node.listen, SessionOptions::default(), Arc::new(node.mint(name)), store.clone())
     };
-    runtime.block_on(async {
-        let ((alice, _alices_updates), (bob, _bobs_updates)) =
-            (start(&node, "alice", &store), start(&node, "bob", &Store::in_memory().unwrap()));
-        for client in [&alice, &bob] {
-            client.wait_until_online().await.unwrap();
-            client.keys().enroll(&RecoveryKey::generate()).await.unwrap();
-        }
-        let chat = alice.open_direct("bob").await.unwrap().conversation;
+    let keys = [RecoveryKey::generate(), RecoveryKey::generate()];
+    let group = runtime.block_on(async {
+        let ((alice, _alices_updates), (bob, mut updates)) =
+            (start(&node, "alice", &Store::in_memory().unwrap()), start(&node, "bob", &store));
+        tokio::try_join!(alice.wait_until_online(), bob.wait_until_online()).unwrap();
+        let (members, id) = ([store.user().unwrap().unwrap().id], store.clock().unwrap().id());
+        let group = alice.connection().unwrap().create_group("team", &members, id).await.unwrap().conversation;
         node.save(&node.path("backup"));
-        alice.keys().encrypt(chat).await.unwrap();
-        alice.keys().readers(chat).await.unwrap();
+        alice.keys().enroll(&keys[0]).await.unwrap();
+        bob.keys().enroll(&keys[1]).await.unwrap();
+        alice.keys().encrypt(group).await.unwrap();
+        alice.send_text(group, "lost").await.unwrap();
+        wait_for_texts(&store, &mut updates, &["lost"]).await
     });
 
+    // The restore loses both identities. The owner's new device knows nothing of the encryption, and enrolls last.
     let (restored, _) = node.restore(&node.path("backup"), &[]);
     runtime.block_on(async {
-        let (_alice, _updates) = start(&restored, "alice", &store);
-        let bob = restored.connect_with_token(restored.mint("bob")).await;
-        wait_for("the encryption to return", async || {
-            let chat = bob.open_direct_named("alice").await.unwrap().conversation;
-            bob.ask_if_takes_plaintext(chat).await.err().ok_or("it is plain")
-        })
-        .await;
+        let ((alice, _alices_updates), (bob, _bobs_updates)) =
+            (start(&restored, "alice", &Store::in_memory().unwrap()), start(&restored, "bob", &store));
+        for (client, key) in [(&bob, &keys[1]), (&alice, &keys[0])] {
+            client.wait_until_online().await.unwrap();
+            client.keys().enroll(key).await.unwrap();
+        }
+        let connection = alice.connection().unwrap();
+        let is_encrypted = async || connection.ask_if_takes_plaintext(group).await.err().ok_or("it is plain");
+        wait_for("the encryption to return", is_encrypted).await;
     });
-    restored.sign_in("bob");
-    let refusal = restored.run(&["send", "--to", "alice", "anchovy", "--profile", "bob"]).stderr_text();
-    assert!(refusal.contains("would show its text to the server"), "{refusal}");
+    restored.sign_in("alice");
+    let refusal = restored.run(&["send", "--group", "team", "anchovy", "--profile", "alice"]).stderr_text();
+    assert!(refusal.contains("the command line has no keys"), "{refusal}");
+}
+
+/// This fixture has only `data`, in which the 1:1 of `alice` and `bob` is encrypted, with an authorization. That is sealed,
+/// and the journal has the same for the 1:1 of `alice` and `carol`.
+#[test]
+fn the_shards_filter_keeps_plaintext_out_of_every_copy_of_the_data() {
+    let (fixture, mut node) = (unpack("v11-plaintext", "node"), TestNode::unstarted(tempfile::tempdir().unwrap()));
+    node.data_at(&fixture.path().join("data"));
+    node.admin(&["log", "verify", "--deep"]);
+    node.start();
+    node.save(&node.path("backup"));
+    node.export("data.jsonl");
+    assert_keeps_no_plaintext(&node);
+    for copy in [node.restore(&node.path("backup"), &["--shards=3"]).0, node.imported(&node.path("data.jsonl"), 1)] {
+        assert_keeps_no_plaintext(&copy);
+    }
+}
+
+fn assert_keeps_no_plaintext(node: &TestNode) {
+    let (token, [refused, stored]) = (node.mint("alice"), ["refused", "stored"].map(secret));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        // The second connection has seen no conversation, and so sends what a released client would.
+        let (alice, unaware) = (node.connect_with_token(token.clone()).await, node.connect_with_token(token).await);
+        for (peer, text) in [("bob", &refused), ("carol", &refused), ("alice", &stored)] {
+            let chat = alice.open_direct_named(peer).await.unwrap().conversation;
+            let message = Outgoing::text(chat, text, MessageClock::default());
+            assert_eq!(unaware.send(1, &[message]).await.unwrap()[0].is_ok(), *text == stored);
+        }
+    });
+    assert_eq!(found_in_files(&node.data(), &[&refused, &stored]), [stored.as_str()].into());
 }
 
 fn read_and_write(node: &TestNode, store: Store, key: Option<&RecoveryKey>) {

@@ -218,7 +218,9 @@ impl HookSender {
         let is_of_group =
             matches!(record.head.kind, RecordKind::MEMBERSHIP | RecordKind::GROUP_EDITED | RecordKind::KEYS);
         match record.head.conversation.name() {
-            _ if record.head.kind == RecordKind::KEYS && record.body != sequencer::ChangeKeys::ENCRYPTED => false,
+            _ if record.head.kind == RecordKind::KEYS && record.body[..] == [sequencer::ChangeKeys::READ_KEY_LOG] => {
+                false
+            }
             Some(ConversationName::System(ReportLog::OWNER)) => self.wants_reports,
             Some(ConversationName::System(_)) | None => false,
             Some(_) => {

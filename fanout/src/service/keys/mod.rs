@@ -15,12 +15,14 @@ mod devices;
 mod key_log;
 mod roster;
 
+use std::fmt::Display;
 use std::sync::Arc;
 
 use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
-use sequencer::state::{Encryption, StateView};
+use sequencer::state::{Encryption, IdentityRow, StateView};
 use sequencer::{ChangeKeys, Command, KeysChange, Level, Refusal};
+use skein_key_formats::Authorization;
 
 use super::conversation::direct::OpenDirectCache;
 use super::message::check_destination_conversation;
@@ -51,8 +53,14 @@ impl Keys {
         Keys { core, opens, enrolments, items, pieces }
     }
 
-    /// Turns encryption on, unless it is on. Returns the record that did so.
-    pub async fn encrypt(&self, user: UserId, conversation: ConversationId) -> Result<SeqId, RequestError> {
+    /// Turns encryption on, unless it is on. Returns the record that did so. With an authorization, it acts for the user
+    /// who has signed that.
+    pub async fn encrypt(
+        &self,
+        user: UserId,
+        conversation: ConversationId,
+        authorization: &[u8],
+    ) -> Result<SeqId, RequestError> {
         self.require_level()?;
         check_destination_conversation(user, conversation).map_or(Ok(()), Err)?;
         if let ConversationName::Direct(..) = parse_conversation_id(conversation)? {
@@ -69,8 +77,31 @@ impl Keys {
             return Ok(from);
         }
         self.core.require_identities(&self.members(conversation).await?).await?;
-        self.change(conversation, user, KeysChange::Encrypt).await?;
+        let authorization = self.verify_authorization(conversation, authorization).await?;
+        let author = authorization.map_or(user, |signed| signed.device.user);
+        self.change(conversation, author, KeysChange::Encrypt { authorization }).await?;
         shard.look(began).await??.ok_or_else(|| Refusal::Retry.into())
+    }
+
+    /// Accepts a device that the account has, or whose enrolment a restore has lost, but none that was removed. After
+    /// a restore, a lost device's serial is unused, or has gone to another.
+    async fn verify_authorization(
+        &self,
+        conversation: ConversationId,
+        bytes: &[u8],
+    ) -> Result<Option<Authorization>, RequestError> {
+        if bytes.is_empty() {
+            return Ok(None);
+        }
+        let refusal = |why: &dyn Display| RequestError::new(Code::NotAllowed, format!("authorization: {why}"));
+        let signed = Authorization::decode(bytes, conversation).map_err(|error| refusal(&error))?;
+        let device = signed.device;
+        let is_current = |row: &IdentityRow| {
+            let is_in_use = row.devices.iter().any(|listed| listed.keys.credential.serial == device.serial);
+            row.identity() == Some(device.identity) && (is_in_use || device.serial > row.last_serial)
+        };
+        let is_current = self.read_identities(&[device.user], is_current).await? == [true];
+        is_current.then_some(Some(signed)).ok_or_else(|| refusal(&"its device is not one of its user's"))
     }
 
     async fn change(

@@ -7,12 +7,12 @@ use std::fmt;
 use ed25519_dalek::SigningKey;
 use openmls::prelude::{BasicCredential, CredentialWithKey, SignatureScheme};
 use openmls_traits::signatures::{Signer, SignerError};
-use skein_ids::UserId;
+use skein_ids::{ConversationId, UserId};
 use skein_key_formats::primitives::{Fields, sign};
 use zeroize::Zeroizing;
 
 use crate::secret::{Secret, derive};
-use crate::{Credential, DeviceId, Error};
+use crate::{Authorization, Credential, DeviceId, Error};
 
 /// A device of this user, with its private keys.
 #[derive(Clone)]
@@ -46,6 +46,11 @@ impl Device {
     /// The signature with which `keys.bind` binds the device to a session.
     pub fn sign_session(&self, session: u64) -> [u8; 64] {
         sign(&self.signer.0, "session", &session.to_be_bytes())
+    }
+
+    /// The statement with which `conversation.encrypt` can be repeated in this user's name.
+    pub fn authorize(&self, conversation: ConversationId) -> Authorization {
+        Authorization::issue(&self.signer.0, self.credential, conversation)
     }
 
     /// The bytes to store. They are secret.

@@ -50,5 +50,7 @@ pub use key::Key;
 pub use key_log::KeyLog;
 pub use recovery_key::RecoveryKey;
 pub use roster::Roster;
-pub use skein_key_formats::{Credential, DeviceId, Error, Header, Identity, KeyId, Origin, SignedMessage};
+pub use skein_key_formats::{
+    Authorization, Credential, DeviceId, Error, Header, Identity, KeyId, Origin, SignedMessage,
+};
 pub use trust::{Pin, Trust, safety_number};

@@ -84,10 +84,14 @@ fn base32(number: u128, digits: usize) -> impl Iterator<Item = char> {
     (0..digits).rev().map(move |place| char::from(ALPHABET[(number >> (5 * place)) as usize % 32]))
 }
 
-/// Spaces, dashes, and the invisible characters that editors and chat apps add.
+/// Spaces, dashes, also those of Japanese keyboards, and the invisible characters that editors and chat apps add.
 fn is_separator(typed: char) -> bool {
-    typed.is_whitespace()
-        || matches!(typed, '-' | '\u{ad}' | '\u{200b}'..='\u{2015}' | '\u{2060}' | '\u{2212}' | '\u{feff}' | '\u{ff0d}')
+    let is_dash = matches!(typed, '-' | '\u{2010}'..='\u{2015}' | '\u{2212}' | '\u{30fc}' | '\u{ff0d}' | '\u{ff70}');
+    let is_invisible = matches!(
+        typed,
+        '\u{ad}' | '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}'
+    );
+    typed.is_whitespace() || is_dash || is_invisible
 }
 
 fn digit_of(typed: char) -> Option<u8> {

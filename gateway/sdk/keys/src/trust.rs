@@ -21,7 +21,7 @@ pub struct Pin {
     pub serial_max: u32,
 }
 
-/// How a user in a key compares with their [`Pin`].
+/// The result of comparing a user in a key with their [`Pin`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Trust {

@@ -82,5 +82,5 @@ export function unreadableOf(record: proto.Record): Unreadable | undefined {
 
 /** Whether this is the record with which its sender turned encryption on. */
 export function beginsEncryption({ kind, content }: proto.Record): boolean {
-  return kind === Kind.Keys && content.length === 1 && content[0] === 1;
+  return kind === Kind.Keys && content[0] === 1;
 }

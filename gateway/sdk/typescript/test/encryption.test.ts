@@ -33,13 +33,20 @@ test("messages, edits, threads and files open on a peer, and on a new device onc
   await alice.call("message.edit", { conversation, seqId, content: Buffer.from("sardine") });
   const arrival = next(alice, "message", ({ sender }) => sender === bob.user.id);
   const files = [{ data: Buffer.from("mackerel"), name: "herring.txt", type: "text/plain" }];
-  await bob.enqueue(conversation, { content: "pilchard", files, extras: { thread: seqId } });
+  const replyTo = { seqId, sender: alice.user.id, preview: "sardine" };
+  await bob.enqueue(conversation, { content: "pilchard", files, extras: { thread: seqId, replyTo } });
   const [media = 0n] = (await arrival).extras?.media ?? [];
   assert.equal(await (await alice.download(media)).text(), "mackerel");
   assert.equal((await alice.encryption.file(media))?.name, "herring.txt");
   assert.equal((await alice.call("media.get", { media })).name, "");
-  assert.deepEqual((await bob.thread(conversation, seqId)).records.map(textOf), ["pilchard"]);
+  const replies = (await bob.thread(conversation, seqId)).records;
+  assert.deepEqual(
+    replies.map((reply) => [textOf(reply), reply.extras?.replyTo?.preview]),
+    [["pilchard", ""]],
+  );
   await assert.rejects(bob.call("conversation.draft", { conversation, text: "leak" }), { code: "not_allowed" });
+
+  assert.equal((await bob.conversation(conversation))?.encryptedFrom, bob.encryption.encryptedFrom(conversation));
 
   const signIn = () => login(node.url, { name: bob.user.name, password: PASSWORD });
   const tablet = await node.connect({ tokens: await signIn(), encryption: loadKeys() });

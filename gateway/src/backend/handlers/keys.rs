@@ -16,14 +16,16 @@ use crate::wire::body::{encode, parse};
 use crate::wire::{convert, proto};
 
 pub(super) async fn encrypt(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let conversation = convert::conversation_id(&parse::<proto::EncryptConversation>(body)?.conversation)?;
+    let proto::EncryptConversation { conversation, authorization } = parse(body)?;
+    let conversation = convert::conversation_id(&conversation)?;
     if !core.allows_encryption {
         return Err(RequestError::new(
             Code::Forbidden,
             "the operator does not allow encryption: see encryption.allowed",
         ));
     }
-    Ok(encode(&proto::EncryptedFrom { seq_id: core.services().keys.encrypt(caller.user, conversation).await?.0 }))
+    let from = core.services().keys.encrypt(caller.user, conversation, &authorization).await?;
+    Ok(encode(&proto::EncryptedFrom { seq_id: from.0 }))
 }
 
 pub(super) async fn account(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {

@@ -11,10 +11,10 @@
 use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{BodyHash, ClientMsgId, ConversationId, UserId};
-use skein_key_formats::{DeviceId, Header, KeyId};
+use skein_key_formats::{Authorization, DeviceId, Header, KeyId};
 
 use crate::Send;
-use crate::codec::{SizedBytes, layout, layouts};
+use crate::codec::{AlwaysSome, ImpliedValue, SizedBytes, layout, layouts};
 use crate::row::{Credential, DeviceKeys};
 
 /// A command about an account's devices, applied on the shard that stores the account.
@@ -56,12 +56,12 @@ pub struct ChangeKeys {
 
 layout!(ChangeKeys { conversation, author, request, change });
 
-/// What a [`ChangeKeys`] does.
+/// The change that a [`ChangeKeys`] makes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[doc(hidden)]
 pub enum KeysChange {
-    /// Turns encryption on, and appends a record.
-    Encrypt,
+    /// Turns encryption on, and appends a record. The proposer has verified that the authorization is the author's.
+    Encrypt { authorization: Option<Authorization> },
     /// Keeps a full piece for the author's next item. Pieces are numbered from 1.
     Upload { upload: u64, piece: u8, bytes: Bytes },
     /// Adds an entry. The proposer has verified its roster, after reading the count of `changes`.
@@ -77,7 +77,8 @@ pub enum KeysChange {
 layouts! {
     KeysChange, unknown "a known change of a conversation's keys";
     since ELEVENTH {
-        1 => KeysChange::Encrypt;
+        1 => KeysChange::Encrypt { authorization: ImpliedValue(None) } if authorization.is_none();
+        7 => KeysChange::Encrypt { authorization: AlwaysSome };
         2 => KeysChange::Upload { upload, piece, bytes: SizedBytes };
         3 => KeysChange::Commit { header, changes, commit_bytes, data };
         4 => KeysChange::Ask { device, key, excluded };
@@ -98,22 +99,24 @@ pub struct ItemData {
 layout!(ItemData { upload, uploaded, last: SizedBytes });
 
 impl ChangeKeys {
-    /// The body of the record that turns encryption on.
-    pub const ENCRYPTED: &[u8] = &[1];
-    /// The body of a record that tells devices to read the key log.
-    pub const READ_KEY_LOG: &[u8] = &[2];
+    /// The first byte of the record that turns encryption on. The authorization follows, if there is one.
+    pub const ENCRYPTED: u8 = 1;
+    /// The only byte of a record that tells devices to read the key log.
+    pub const READ_KEY_LOG: u8 = 2;
 
     /// The body of the record that the change appends.
-    pub fn body(&self) -> Option<&'static [u8]> {
-        match self.change {
-            KeysChange::Encrypt => Some(ChangeKeys::ENCRYPTED),
-            KeysChange::Ask { .. } | KeysChange::Share { .. } => Some(ChangeKeys::READ_KEY_LOG),
+    pub fn body(&self) -> Option<Vec<u8>> {
+        match &self.change {
+            KeysChange::Encrypt { authorization } => {
+                Some([vec![ChangeKeys::ENCRYPTED], authorization.map(|one| one.encode()).unwrap_or_default()].concat())
+            }
+            KeysChange::Ask { .. } | KeysChange::Share { .. } => Some(vec![ChangeKeys::READ_KEY_LOG]),
             KeysChange::Upload { .. } | KeysChange::Commit { .. } | KeysChange::Trim { .. } => None,
         }
     }
 
     /// The hash of that record.
     pub fn hash(&self) -> Option<BodyHash> {
-        self.body().map(|body| Send::hash_of(RecordKind::KEYS, body))
+        self.body().map(|body| Send::hash_of(RecordKind::KEYS, &body))
     }
 }

@@ -22,7 +22,7 @@ pub struct AccountKeys {
     pub devices: Vec<(Base64, Base64, u64)>,
 }
 
-/// What an encrypted conversation's line says about its key log.
+/// The state of the key log in an encrypted conversation's line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ConversationKeys {
@@ -47,7 +47,7 @@ pub struct KeyItemLine {
     pub author: Number,
     /// The conversation's newest record at that time.
     pub seq: u64,
-    /// What it is.
+    /// Its kind.
     pub item: KeyItem,
     /// Its data.
     pub data: Base64,

@@ -5,17 +5,17 @@ use skein_client::store::{EnrolledDevice, KeysState, KeysStatus, Notice, NoticeK
 
 use super::signed;
 
-/// What an app shows about encryption.
+/// The state of encryption that an app shows.
 #[derive(Clone, Debug, PartialEq, Eq, uniffi::Record)]
 pub struct EncryptionState {
     pub status: EncryptionStatus,
     /// Whether the operator lets users turn encryption on.
     pub is_allowed: bool,
-    /// What the user has to be told, oldest first. Each stays until it is dismissed.
+    /// The notices for the user, oldest first. Each stays until it is dismissed.
     pub notices: Vec<EncryptionNotice>,
 }
 
-/// How far a device is from reading and writing encrypted messages.
+/// A device's progress towards reading and writing encrypted messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Enum)]
 pub enum EncryptionStatus {
     /// The server has not been asked yet. `refreshEncryption` asks it.
@@ -52,7 +52,7 @@ pub enum EncryptionNoticeKind {
     InvalidDevice,
 }
 
-/// Why an encrypted message cannot be shown.
+/// The reason why an encrypted message cannot be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Enum)]
 pub enum UnreadableReason {
     /// Its key has not arrived, or the device needs the recovery key. It opens by itself afterwards, like an edit.
@@ -63,7 +63,7 @@ pub enum UnreadableReason {
     Rejected,
 }
 
-/// Who is known to have written a message.
+/// The evidence for a message's author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, uniffi::Enum)]
 pub enum MessageProvenance {
     /// It was not encrypted, or has not opened. Only the server vouches for it.
@@ -76,7 +76,7 @@ pub enum MessageProvenance {
     OtherIdentity,
 }
 
-/// What two users compare, in person or on another channel, to know that nobody is between them.
+/// The number that two users compare, in person or on another channel, to know that nobody is between them.
 #[derive(Clone, Debug, PartialEq, Eq, uniffi::Record)]
 pub struct PeerSafetyNumber {
     /// 60 digits, in groups of five.

@@ -18,7 +18,7 @@ use super::rows::{self, AccountRow, id_of};
 use super::{ATTEMPTS_MAX, Failure, Host, Keyring, Notice, busy, ignore_final, refusal};
 use crate::{Credential, Device, DeviceId, RecoveryKey};
 
-/// How far a device is from reading and writing encrypted messages.
+/// A device's progress towards reading and writing encrypted messages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Status {
@@ -35,7 +35,7 @@ pub enum Status {
     Ready,
 }
 
-/// What an app shows about encryption.
+/// The state of encryption that an app shows.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct State {
@@ -43,7 +43,7 @@ pub struct State {
     pub status: Status,
     /// Whether the operator lets users turn encryption on.
     pub is_allowed: bool,
-    /// What the user has to be told, oldest first.
+    /// The notices for the user, oldest first.
     pub notices: Vec<Notice>,
 }
 
@@ -75,19 +75,16 @@ impl<H: Host> Keyring<H> {
         Ok(State { status, is_allowed: row.is_allowed == Some(true), notices: self.notices().await? })
     }
 
-    /// Call this on each new connection. It binds the device to the session, so that a sign-out removes it, and encrypts
-    /// again what a restore has made plain. Without a device it makes no request.
+    /// Call this on each new connection. It binds the device to the session, so that a sign-out removes it, and notices a
+    /// restore, which [`Keyring::maintain`] then repairs. Without a device it makes no request.
     pub async fn connected(&self, history: &[u8]) -> Result<(), Failure> {
         self.plain.lock().clear();
         let row = self.get(rows::account()).await?;
         if row.device.is_empty() && row.candidate.is_empty() {
             return Ok(());
         }
-        self.refresh().await?;
-        if row.history != history && self.encrypt_again().await? {
-            without_conflict!(self.store_history(history))?;
-        }
-        Ok(())
+        *self.new_history.lock() = (row.history != history).then(|| history.into());
+        self.refresh().await
     }
 
     /// Asks the server about the account, and updates the state.
@@ -236,27 +233,8 @@ impl<H: Host> Keyring<H> {
         }
     }
 
-    /// Encrypts the conversations that have a key log here, but none on the server, if the user may. Returns whether it
-    /// has seen all.
-    async fn encrypt_again(&self) -> Result<bool, Failure> {
-        let (plain, is_whole) = self.conversations(|row| row.encrypted_from == 0 && row.active).await?;
-        for conversation in plain {
-            if !self.get(rows::log(conversation)).await?.device.is_empty() {
-                ignore_final(self.request_encryption(conversation).await)?;
-            }
-        }
-        Ok(is_whole)
-    }
-
-    async fn store_history(&self, history: &[u8]) -> Result<(), Failure> {
-        let mut transaction = self.begin();
-        let row = AccountRow { history: history.into(), ..transaction.get(rows::account()).await? };
-        transaction.put(rows::account(), &row);
-        transaction.commit().await
-    }
-
     /// Also returns whether every slot could be read.
-    async fn conversations(
+    pub(super) async fn conversations(
         &self,
         is_wanted: fn(&&proto::Conversation) -> bool,
     ) -> Result<(Vec<ConversationId>, bool), Failure> {

@@ -3,6 +3,7 @@
 //! | Module | Job |
 //! |---|---|
 //! | `account` | Enrolls the device, binds it to each session, and recovers the user's history |
+//! | `starting` | Turns encryption on, and again after a restore has undone it |
 //! | `sync` | Reads a conversation's key log, and stores its keys |
 //! | `sending_key`, `sealing` | Choose or make a key, and encrypt messages and edits |
 //! | `opening` | Decrypts messages, and refuses those that a server has forged, moved or repeated |
@@ -42,6 +43,7 @@ mod sealing;
 mod sending_key;
 mod sharing;
 mod signals;
+mod starting;
 mod sync;
 mod transaction;
 
@@ -63,7 +65,7 @@ pub use sealing::{Edit, Sealed};
 
 use crate::{Error, Key, KeyId};
 
-/// How often a step is repeated after another device or keyring has won a race.
+/// The most attempts at a step after another device or keyring has won a race.
 const ATTEMPTS_MAX: usize = 16;
 /// The number of decoded keys that stay in memory. One of the largest takes 450 KB.
 const CACHED_KEYS_MAX: usize = 64;
@@ -71,7 +73,7 @@ const CACHED_KEYS_MAX: usize = 64;
 /// The name of a stored row, and its value unless it is absent.
 pub type Row = (String, Option<Vec<u8>>);
 
-/// What a [`Keyring`] needs from its SDK.
+/// The connection and the store that an SDK lends a [`Keyring`].
 pub trait Host {
     /// Sends a request, and returns the reply's body. It should repeat a request that fails for the moment, for some
     /// seconds. A lost connection is an error with a `retry_after`.
@@ -88,7 +90,7 @@ pub trait Host {
     fn state_changed(&self);
 }
 
-/// Why a call of a [`Keyring`] has failed.
+/// The error of a [`Keyring`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Failure {
@@ -113,12 +115,15 @@ pub struct Keyring<H> {
     turns: Mutex<HashMap<ConversationId, Weak<AsyncMutex<()>>>>,
     /// The conversations that the server has called unencrypted on this connection.
     plain: Mutex<HashSet<ConversationId>>,
+    /// The server's history, until every conversation that is encrypted here has been found encrypted in it.
+    new_history: Mutex<Option<Vec<u8>>>,
 }
 
 impl<H: Host> Keyring<H> {
     /// Opens the keys of the user who owns the host's store and session.
     pub fn new(host: H, user: UserId) -> Keyring<H> {
-        Keyring { host, user, decoded: Mutex::default(), turns: Mutex::default(), plain: Mutex::default() }
+        let (decoded, turns, plain, new_history) = Default::default();
+        Keyring { host, user, decoded, turns, plain, new_history }
     }
 
     /// The keyring's user.

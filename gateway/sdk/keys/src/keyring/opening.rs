@@ -18,7 +18,7 @@ use skein_protocol::thread::Threaded;
 
 use super::requests::id_bytes;
 use super::rows::{self, AccountRow, IdRow, SeqRow, id_of};
-use super::sealing::check_payload;
+use super::sealing::{check_payload, without_text};
 use super::transaction::Transaction;
 use super::{Failure, Host, Keyring, refusal};
 use crate::{Key, KeyId, Origin, SignedMessage};
@@ -42,7 +42,7 @@ pub struct Incoming {
     is_removed: bool,
 }
 
-/// Where a record came from.
+/// The source of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Place {
@@ -56,7 +56,7 @@ pub enum Place {
     Edit(SeqId),
 }
 
-/// What an SDK makes of a record.
+/// The result of opening a record.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 #[expect(clippy::large_enum_variant, reason = "nearly all records are messages, the large variant")]
@@ -71,7 +71,7 @@ pub enum Opened {
     UnusableEdit,
 }
 
-/// Why a message cannot be shown.
+/// The reason why a message cannot be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unreadable {
@@ -83,7 +83,7 @@ pub enum Unreadable {
     Rejected,
 }
 
-/// Who is known to have written a message.
+/// The evidence for a message's author.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Provenance {
@@ -144,7 +144,7 @@ impl Unreadable {
     }
 }
 
-/// What the opening of a batch of records shares.
+/// The state for opening one batch of records.
 struct Opener<'a, H> {
     transaction: Transaction<'a, H>,
     history: &'a [u8],
@@ -297,6 +297,7 @@ impl<H: Host> Opener<'_, H> {
         let opened = match (record.kind, record.call) {
             _ if record.is_removed => Opened::Unchanged,
             (RecordKind::KEYS, _) if !is_edit => {
+                self.transaction.note_start(record.conversation, &record.content).await?;
                 self.transaction.mark_pending(record.conversation).await.map(|()| Opened::Unchanged)?
             }
             (kind, _) if !kind.is_countable() && !is_edit => Opened::Unchanged,
@@ -390,6 +391,6 @@ pub fn payload_of(encoded: &[u8]) -> Option<proto::Payload> {
     }
     // As the server does for a plaintext reply in a thread.
     let root = (payload.thread != 0).then(|| Quote { seq_id: payload.thread, ..Quote::default() });
-    payload.extras = Some(Extras { reply_to: extras.reply_to.or(root), ..extras });
+    payload.extras = Some(Extras { reply_to: extras.reply_to.map(without_text).or(root), ..extras });
     Some(payload)
 }

@@ -22,7 +22,7 @@ const IDENTITIES_MAX: usize = 16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Notice {
-    /// What has happened.
+    /// The event.
     pub kind: NoticeKind,
     /// The user whom it is about.
     pub user: UserId,
@@ -30,7 +30,7 @@ pub struct Notice {
     pub conversation: ConversationId,
 }
 
-/// What a [`Notice`] says.
+/// The event that a [`Notice`] reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NoticeKind {
@@ -46,7 +46,7 @@ pub enum NoticeKind {
     InvalidDevice = 5,
 }
 
-/// What two users compare, in person or on another channel, to know that nobody is between them.
+/// The number that two users compare, in person or on another channel, to know that nobody is between them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SafetyNumber {

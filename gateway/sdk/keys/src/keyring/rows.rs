@@ -5,6 +5,7 @@
 //!   notices                     what the user has to be told
 //!   pending                     the conversations whose key logs may have asks or shares
 //!   log/CONVERSATION            the position in a key log, and the key for sending
+//!   start/CONVERSATION          the authorization with which encryption was turned on
 //!   mls/CONVERSATION            the MLS state at that position
 //!   key/KEY                     a key, or the header of an entry that did not open
 //!   pin/USER                    a user's identity and devices
@@ -40,6 +41,10 @@ pub(super) fn pending() -> Name<PendingRow> {
 
 pub(super) fn log(conversation: ConversationId) -> Name<LogRow> {
     Name(format!("log/{:032x}", conversation.0), PhantomData)
+}
+
+pub(super) fn start(conversation: ConversationId) -> Name<Vec<u8>> {
+    Name(format!("start/{:032x}", conversation.0), PhantomData)
 }
 
 pub(super) fn mls(conversation: ConversationId) -> Name<Vec<u8>> {

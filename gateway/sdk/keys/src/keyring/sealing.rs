@@ -17,7 +17,7 @@ use super::rows::{self, IdRow, id_of};
 use super::{ATTEMPTS_MAX, Failure, Host, Keyring, busy, refusal};
 use crate::{Device, Key, KeyId, Origin};
 
-/// What the server gets of a message, with the kind [`RecordKind::ENCRYPTED`].
+/// A message as the server gets it, with the kind [`RecordKind::ENCRYPTED`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Sealed {
@@ -239,8 +239,16 @@ fn seal(
     (origin, revision): (Origin, u64),
     payload: &proto::Payload,
 ) -> Result<Sealed, Failure> {
+    let mut payload = payload.clone();
+    if let Some(extras) = &mut payload.extras {
+        extras.reply_to = extras.reply_to.take().map(without_text);
+    }
     let Extras { mentions, mentions_all, reply_to, media, .. } = payload.extras.clone().unwrap_or_default();
-    let reply_to = reply_to.map(|quote| Quote { preview: String::new(), ..quote });
     let content = key.seal(device, origin, revision, &payload.encode_to_vec())?.into();
     Ok(Sealed { content, extras: Extras { mentions, mentions_all, reply_to, media, ..Extras::default() } })
+}
+
+/// The server could not remove a quoted text from an envelope when its message is recalled, erased or expires.
+pub(super) fn without_text(quote: Quote) -> Quote {
+    Quote { preview: String::new(), ..quote }
 }

@@ -27,17 +27,6 @@ struct Listed {
 }
 
 impl<H: Host> Keyring<H> {
-    /// Turns encryption on. Returns the record that did so. The SDK must remember it for good.
-    pub async fn encrypt(&self, conversation: ConversationId) -> Result<SeqId, Failure> {
-        self.device().await?;
-        self.request_encryption(conversation).await
-    }
-
-    pub(super) async fn request_encryption(&self, conversation: ConversationId) -> Result<SeqId, Failure> {
-        let request = proto::EncryptConversation { conversation: id_bytes(conversation) };
-        Ok(SeqId(self.call::<proto::EncryptedFrom>(Operation::EncryptConversation, &request).await?.seq_id))
-    }
-
     /// Asks whether a conversation is encrypted, and from which record. Call it before sending plaintext, because the news may
     /// not have arrived yet. It asks once on each connection, and only if the account is known to have an identity.
     pub async fn encrypted_from(&self, conversation: ConversationId) -> Result<Option<SeqId>, Failure> {
@@ -53,10 +42,31 @@ impl<H: Host> Keyring<H> {
         Ok(from)
     }
 
-    /// Lists the users who can read the messages that this device sends now. Unlike the server's list, it cannot hide one.
+    /// Lists the users who can read the messages that this device sends now. Unlike the server's list, it cannot hide one:
+    /// a device that may not send lists the roster, and announces anyone else whom it later finds in a key.
     pub async fn readers(&self, conversation: ConversationId) -> Result<Vec<UserId>, Failure> {
         let _turn = self.take_turn(conversation).await;
-        Ok(self.choose_key(conversation).await?.identities().into_keys().collect())
+        match self.choose_key(conversation).await {
+            Err(failure) if matches!(failure.code(), Some(Code::Muted | Code::AdminsPost | Code::NotAllowed)) => {
+                without_conflict!(self.expect_roster(conversation))
+            }
+            key => Ok(key?.identities().into_keys().collect()),
+        }
+    }
+
+    async fn expect_roster(&self, conversation: ConversationId) -> Result<Vec<UserId>, Failure> {
+        let mut transaction = self.begin();
+        let mut row = transaction.get(rows::log(conversation)).await?;
+        let listed = self.roster(conversation).await?.devices;
+        // With its own user, the list of readers never becomes empty, which would mean a first contact.
+        let users = BTreeSet::from_iter(listed.iter().map(|device| device.user).chain([self.user.0]));
+        row.sending.clear();
+        row.readers = match row.readers.is_empty() {
+            true => users.iter().copied().collect(),
+            false => row.readers.into_iter().filter(|user| users.contains(user)).collect(),
+        };
+        transaction.put(rows::log(conversation), &row);
+        transaction.commit().await.map(|()| users.into_iter().map(UserId).collect())
     }
 
     /// Returns the key that was last chosen, unless the server has refused it or has been restored since.
@@ -115,12 +125,7 @@ impl<H: Host> Keyring<H> {
         let reply = match self.roster(conversation).await {
             // A restore has lost the encryption, or the server only says so.
             Err(failure) if failure.code() == Some(Code::NotAllowed) => {
-                self.encrypt(conversation).await.map_err(|failure| match failure.code() {
-                    Some(Code::NotAllowed) => {
-                        refusal(Code::NotAllowed, format!("the server has lost this conversation's encryption, and an admin or the other user must turn it on again: {failure}"))
-                    }
-                    _ => failure,
-                })?;
+                self.encrypt_again(conversation).await?;
                 self.roster(conversation).await?
             }
             reply => reply?,

@@ -17,10 +17,11 @@ use crate::{Device, DeviceId, Header, Key, KeyId};
 const PENDING_MAX: usize = 1024;
 
 impl<H: Host> Keyring<H> {
-    /// Does the work that nobody waits for: it recovers the history, takes shares, and answers asks. Call it after
-    /// connecting, enrolling, and opening a record of keys, and again later if it fails. Then open the waiting messages again.
+    /// Does the work that nobody waits for: it repairs a restore, recovers the history, takes shares, and answers asks.
+    /// Call it after connecting, enrolling, and opening a record of keys, and again later if it fails. Then open the
+    /// waiting messages again.
     pub async fn maintain(&self) -> Result<(), Failure> {
-        let mut outcome = self.recover().await;
+        let mut outcome = self.encrypt_after_restore().await.and(self.recover().await);
         if !self.get(rows::account()).await?.is_listed {
             return outcome;
         }

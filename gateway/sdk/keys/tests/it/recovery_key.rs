@@ -17,6 +17,7 @@ fn a_key_is_read_as_people_save_and_type_it() {
         format!("\u{feff}{text}\r\n"),
         text.replace('-', " \u{2013}\u{a0}"),
         text.replace('-', "").replace('0', "O").replace('1', "l"),
+        format!("\u{202a}{}\u{202c}", text.replace('-', "\u{30fc}")),
         full_width,
     ] {
         assert_eq!(read(&saved), Ok(key.identity(UserId(1))), "{saved}");

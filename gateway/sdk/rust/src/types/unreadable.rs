@@ -4,7 +4,7 @@ use skein_ids::RecordKind;
 
 use crate::{MessageChange, Record};
 
-/// Why an encrypted message cannot be shown.
+/// The reason why an encrypted message cannot be shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Unreadable {
@@ -32,7 +32,7 @@ impl Record {
 
     /// Whether this is the record with which its sender turned encryption on.
     pub fn begins_encryption(&self) -> bool {
-        self.kind == RecordKind::KEYS && self.content[..] == [1]
+        self.kind == RecordKind::KEYS && self.content.first() == Some(&1)
     }
 
     /// The record's kind, or for an edit that of its message.

@@ -7,6 +7,7 @@ use skein_client::{
 };
 use skein_test_support::within_timeout;
 
+use crate::encryption::encrypted_chat;
 use crate::harness::{Server, new_id};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -94,6 +95,23 @@ async fn a_woken_device_declines_crossing_calls_become_one_and_an_older_store_le
     bob.wait_until(|store| store.call(chat, first.1).unwrap().is_none()).await;
     bob.stop().await;
     drop(alice);
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_longest_signal_fits_in_its_envelope() {
+    let server = Server::start().await;
+    let ((alice, _), (bob, _), chat) = encrypted_chat(&server).await;
+    let (caller, callee) = (alice.client.open_calls(), bob.client.open_calls());
+    let id = caller.start(chat, false).await.unwrap().id;
+    wait_for_state(&callee, CallState::Ringing).await;
+    callee.answer(id).await.unwrap();
+
+    let longest = "x".repeat(skein_model::FIXED_LIMITS.call_signal_bytes);
+    caller.signal(id, &longest).unwrap();
+    assert_eq!(caller.signal(id, &(longest.clone() + "x")).unwrap_err().code(), Some(Code::TooLong));
+    assert_eq!(take_signals(&callee, id, 1).await, [longest]);
+    drop((alice, bob));
     server.stop().await;
 }
 

@@ -1,12 +1,13 @@
 //! A client notices a server that tampers with an encrypted conversation. A proxy in front of a real node plays that server.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use prost::Message;
-use skein_client::Unreadable;
 use skein_client::store::{NoticeKind, RecoveryKey};
+use skein_client::{Code, Unreadable};
 use skein_protocol::frame::{self, Frame};
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
@@ -87,6 +88,37 @@ async fn a_reader_whom_the_server_adds_in_secret_is_reported() {
     alice.say(group, "alone").await;
 
     owner.add_members(group, &[carol], new_id()).await.unwrap();
+    alice.say(group, "overheard").await;
+    assert_eq!(alice.notices().await, [(NoticeKind::UnannouncedReader, carol)]);
+    alice.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_whom_the_server_hides_by_refusing_a_key_is_reported_before_the_next_message() {
+    let server = Server::start().await;
+    let (alice, carol) = (enrolled(&server, "alice").await.0, enrolled(&server, "carol").await.0.user());
+    alice.stop().await;
+    let lies = Arc::new(AtomicBool::new(false));
+    let is_lying = lies.clone();
+    let hide = move |frame: &mut Frame| match is_lying.load(Ordering::SeqCst) {
+        true if frame.header.operation == Operation::CommitKey.number() => {
+            frame.body = proto::Error { code: Code::Muted as u32, ..Default::default() }.encode_to_vec().into();
+        }
+        true => change(frame, Operation::GetRoster, &|roster: &mut proto::Roster| {
+            roster.devices.retain(|device| device.user != carol.0)
+        }),
+        false => {}
+    };
+    let liar = Liar::start(&server, hide).await;
+    let mut alice = server.start_device_through(&liar.address, "alice", "alice").await;
+    let group = server.connect("alice").await.create_group("notes", &[carol], new_id()).await.unwrap().conversation;
+    alice.client.keys().encrypt(group).await.unwrap();
+    alice.say(group, "to both").await;
+
+    lies.store(true, Ordering::SeqCst);
+    assert_eq!(alice.client.keys().readers(group).await.unwrap(), [alice.user()]);
+    lies.store(false, Ordering::SeqCst);
     alice.say(group, "overheard").await;
     assert_eq!(alice.notices().await, [(NoticeKind::UnannouncedReader, carol)]);
     alice.stop().await;

@@ -2,7 +2,8 @@
 
 use skein_client::store::{KeysStatus, NewFile, NoticeKind, Page, Provenance, RecoveryKey, Store, StoreError, Update};
 use skein_client::{
-    Code, ConversationId, Extras, HistoryQuery, Record, RecordKind, ReportReason, SeqId, SignOut, Unreadable, UserId,
+    Code, ConversationId, Extras, GroupEdited, GroupSet, HistoryQuery, Quote, Record, RecordKind, ReportReason, SeqId,
+    SignOut, Unreadable, UserId,
 };
 
 use crate::harness::{Device, Server, new_id, new_text, post, texts_of};
@@ -37,6 +38,11 @@ async fn edits_threads_files_search_recalls_and_reports_work_and_plaintext_is_re
     assert_eq!(refusal.code(), Some(Code::NotAllowed), "{refusal}");
     assert_eq!(code_of(alice.client.edit((chat, plain), "late".into(), Extras::default()).await), Code::NotAllowed);
     assert_eq!(unaware.set_draft(chat, "leak").await.unwrap_err().code(), Some(Code::NotAllowed));
+
+    let (notes, mut copy) = (unaware.open_direct_named("alice").await.unwrap().conversation, new_text(chat, "file"));
+    (copy.conversation, copy.extras.media) = (notes, vec![attachment.media.0]);
+    let refusal = unaware.send(2, &[copy]).await.unwrap().remove(0).unwrap_err();
+    assert!(refusal.to_string().contains("the file is encrypted"), "{refusal}");
 
     bob.client.report_message((chat, root), ReportReason::Spam, "").await.unwrap();
     let copy = server.connect_as_admin().await.report_details(1).await.unwrap().reported.pop().unwrap();
@@ -97,6 +103,7 @@ async fn nothing_is_sent_to_the_new_identity_of_a_verified_peer_until_the_user_a
     let id = alice.client.send_text(chat, "new").await.unwrap();
     alice.wait_for_update(|update| matches!(update, Update::Settled { outcome: Err(_), .. })).await;
     assert_eq!(alice.notices().await, [(NoticeKind::NeedsConsent, bob.user())]);
+    assert_eq!(keys.readers(chat).await.unwrap().len(), 2);
     let number = keys.safety_number(bob.user()).await.unwrap();
     assert!(number.digits != digits && !number.is_verified);
     keys.set_verified(bob.user(), &number.digits, false).await.unwrap();
@@ -124,6 +131,45 @@ async fn a_device_that_has_only_read_notices_the_new_identity_of_a_peer_who_neve
     tablet.say(chat, "new").await;
     assert_eq!(tablet.notices().await, [(NoticeKind::IdentityChanged, bob.user())]);
     drop((alice, bob, tablet));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reply_holds_no_copy_of_the_message_that_it_quotes() {
+    let server = Server::start().await;
+    let ((mut alice, _), (mut bob, _), chat) = encrypted_chat(&server).await;
+    let (seq, text) = (alice.say(chat, "anchovy").await, "anchovy ".repeat(50));
+    let mut reply = new_text(chat, "yes");
+    reply.extras.reply_to = Some(Quote { seq_id: seq.0, sender: alice.user().0, preview: text.clone() });
+    bob.client.send(reply).await.unwrap();
+    alice.wait_for_texts(chat, &["anchovy", "yes"]).await;
+    bob.wait_for_texts(chat, &["anchovy", "yes"]).await;
+
+    let quote = Quote { seq_id: seq.0, sender: alice.user().0, preview: String::new() };
+    for device in [&alice, &bob] {
+        let reply = device.store.messages(chat, Page::Newest, 1).unwrap().remove(0);
+        assert_eq!(reply.extras.reply_to.as_ref(), Some(&quote));
+    }
+    let query = HistoryQuery { conversation: chat, from: SeqId(0), to: SeqId(0), limit: 1, newest_first: true };
+    assert!(server.connect("alice").await.history(query).await.unwrap().records[0].content.len() < text.len());
+    drop((alice, bob));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_who_may_not_post_lists_the_readers_while_no_key_is_valid() {
+    let server = Server::start().await;
+    let ((alice, _), (bob, _)) = (enrolled(&server, "alice").await, enrolled(&server, "bob").await);
+    let owner = server.connect("alice").await;
+    let group = owner.create_group("news", &[bob.user()], new_id()).await.unwrap().conversation;
+    let set = GroupEdited::Set(GroupSet { admins_post: Some(true), ..GroupSet::default() });
+    owner.edit_group(group, set, new_id()).await.unwrap();
+    alice.client.keys().encrypt(group).await.unwrap();
+
+    let mut members = [alice.user(), bob.user()];
+    members.sort();
+    assert_eq!(bob.client.keys().readers(group).await.unwrap(), members);
+    drop((alice, bob));
     server.stop().await;
 }
 

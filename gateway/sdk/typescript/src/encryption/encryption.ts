@@ -4,7 +4,7 @@
 export type KeysLoader = () => Promise<unknown>;
 
 /**
- * How far a device is from reading and writing encrypted messages:
+ * A device's progress towards reading and writing encrypted messages:
  *
  * - `unknown`: the server has not been asked yet.
  * - `not_set_up`: the account has no identity. Create a recovery key, have the user save it, and enroll with it.
@@ -18,7 +18,7 @@ export interface EncryptionState {
   readonly status: EncryptionStatus;
   /** Whether the operator lets users turn encryption on. */
   readonly allowed: boolean;
-  /** What the user has to be told, oldest first. Each stays until it is dismissed. */
+  /** The notices for the user, oldest first. Each stays until it is dismissed. */
   readonly notices: readonly EncryptionNotice[];
 }
 
@@ -53,12 +53,12 @@ export interface EnrolledDevice {
 }
 
 /**
- * Who is known to have written a message: only the server says so (`unsigned`), the sender's `pinned` or `verified`
+ * The evidence for a message's author: only the server says so (`unsigned`), the sender's `pinned` or `verified`
  * identity has signed it, or an earlier one or an impostor has (`other_identity`).
  */
 export type Provenance = "unsigned" | "pinned" | "verified" | "other_identity";
 
-/** What an encrypted message says about one of its files. */
+/** The description of a file in an encrypted message. */
 export interface EncryptedFileInfo {
   readonly name: string;
   readonly type: string;

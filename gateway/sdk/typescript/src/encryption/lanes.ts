@@ -85,6 +85,8 @@ export class Lanes {
     const { conversation } = messages[0] as proto.Outgoing;
     try {
       if (!(await this.isEncrypted(conversation))) return await this.#exchange(epoch, messages);
+      // The keyring sends no quoted text, so the sender's own copy has none either.
+      for (const { extras } of messages) if (extras?.replyTo) extras.replyTo.preview = "";
       const sealed = await this.keys.use((keyring) => keyring.seal(this.keys.history, conversation, encode(messages)));
       const envelopes = this.#fitting(fromBinary(proto.SendSchema, sealed).messages);
       const outcomes = await this.#exchange(epoch, envelopes);

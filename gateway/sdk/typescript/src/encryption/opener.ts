@@ -21,7 +21,7 @@ const WAITING_PUSHES_MAX = 20_000;
 /** The number of waiting messages that are opened and stored together. */
 const PAGE_MESSAGES = 256;
 
-/** Where records come from: a push, a page of history, or the list of the versions of the message with this seq_id. */
+/** The source of records: a push, a page of history, or the list of the versions of the message with this seq_id. */
 export type Source = "delivered" | "history" | bigint;
 
 export class Opener {

@@ -23,7 +23,7 @@ import { Opener } from "./opener.js";
 
 const RETRY_MS_MAX = 600_000;
 
-/** What a store says about encryption, without the module. */
+/** The stored state of encryption that can be read without the module. */
 export interface SavedEncryption {
   marks: proto.CursorMove[];
   /** Whether the keyring has ever asked the server about the account. */

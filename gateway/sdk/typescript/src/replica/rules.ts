@@ -3,7 +3,7 @@
 import { create, equals } from "@bufbuild/protobuf";
 import { max } from "../bigint.js";
 import * as proto from "../generated/client_pb.js";
-import { Kind, isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
+import { Kind, beginsEncryption, isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
 
 /** Returns `message` after an edit, a recall or a reaction. `message` may already include the change. */
 export function applyChange(message: proto.Record, change: proto.Record, user: bigint): proto.Record {
@@ -36,6 +36,7 @@ function mergeReactions(old: proto.ReactionCount[], reacted: proto.Reacted, isOw
 export function advanceRow(row: proto.Conversation, record: proto.Record, user: bigint, isVisible: boolean): void {
   const isLeaving = record.membership?.left.includes(user) === true && record.seqId >= row.headSeq;
   if (isLeaving || (isVisible && isBetterPreview(record, row.last))) row.last = record;
+  if (beginsEncryption(record)) row.encryptedFrom = record.seqId;
   if (record.seqId <= row.headSeq) return;
   row.headSeq = record.seqId;
   if (record.membership) applyMembership(row, record.membership, user);

@@ -1,7 +1,7 @@
 //! Encoding of the rows of end-to-end encryption, and of the formats that they embed.
 
 use bytes::BytesMut;
-use skein_key_formats::{Credential, DeviceId, Header, Identity, KeyId};
+use skein_key_formats::{Authorization, Credential, DeviceId, Header, Identity, KeyId};
 
 use super::StateRow;
 use crate::codec::{Field, Fields, ListItem, Malformed, Sink};
@@ -56,6 +56,17 @@ impl Field for Credential {
     fn read_from(f: &mut Fields<'_>) -> Result<Credential, Malformed> {
         let what = "a device's credential";
         Credential::decode_stored(f.take(Credential::BYTES, what)?).or_else(|_| f.expected(what))
+    }
+}
+
+impl Field for Authorization {
+    fn write_to(&self, out: &mut impl Sink) {
+        out.put(&self.encode());
+    }
+
+    fn read_from(f: &mut Fields<'_>) -> Result<Authorization, Malformed> {
+        let what = "an authorization to encrypt";
+        Authorization::decode_stored(f.take(Authorization::BYTES, what)?).or_else(|_| f.expected(what))
     }
 }
 

@@ -43,7 +43,7 @@ impl ListItem for EnrolledDevice {
     const LEN_MIN: usize = DeviceCredential::BYTES;
 }
 
-/// What a device publishes. The proposer has verified the credential.
+/// A device's published keys. The proposer has verified the credential.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[doc(hidden)]
 pub struct DeviceKeys {

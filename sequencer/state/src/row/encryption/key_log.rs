@@ -53,7 +53,7 @@ pub struct KeyLogItem {
 
 layout!(KeyLogItem { author, seq, bytes, kind });
 
-/// What an item of a key log is.
+/// The kind of an item in a key log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[doc(hidden)]
 pub enum KeyLogItemKind {

@@ -28,7 +28,7 @@ impl ShardState {
             return Ok(Outcome::Done);
         }
         let is_changed = match &command.change {
-            KeysChange::Encrypt => self.encrypt(conversation, author)?,
+            KeysChange::Encrypt { .. } => self.encrypt(conversation, author)?,
             KeysChange::Upload { upload, piece, bytes } => self.keep_piece(command, (*upload, *piece), bytes)?,
             KeysChange::Commit { header, changes, commit_bytes, data } => {
                 self.add_entry(command, (header, *changes), *commit_bytes, data)?

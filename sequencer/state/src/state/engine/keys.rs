@@ -226,7 +226,7 @@ fn keys_of_key_change(command: &ChangeKeys, touch: &mut impl FnMut(Key)) {
     touch(Key::Conversation(conversation));
     touch(Key::Member(conversation, author));
     match &command.change {
-        KeysChange::Encrypt | KeysChange::Ask { .. } | KeysChange::Trim { .. } => {}
+        KeysChange::Encrypt { .. } | KeysChange::Ask { .. } | KeysChange::Trim { .. } => {}
         KeysChange::Upload { piece, .. } => touch(KeyLogRow::upload_key(conversation, author, *piece)),
         KeysChange::Commit { data, .. } => uploaded(data).for_each(touch),
         KeysChange::Share { ask, data } => uploaded(data).chain([Key::KeyLog(conversation, *ask, 0)]).for_each(touch),

@@ -579,13 +579,14 @@ fn device_cases() -> Vec<GoldenCase> {
 }
 
 fn key_cases() -> Vec<GoldenCase> {
-    use skein_key_formats::{DeviceId, Header, KeyId};
+    use skein_key_formats::{Authorization, DeviceId, Header, KeyId};
     use skein_state::{ChangeKeys, ItemData, KeysChange};
     let (header, data) = (Header::decode(&[1; 98]).unwrap(), ItemData { upload: 4, uploaded: 5, last: "end".into() });
     let commit = KeysChange::Commit { header, changes: 2, commit_bytes: 3, data: data.clone() };
     let ask = KeysChange::Ask { device: DeviceId([1; 16]), key: KeyId([2; 16]), excluded: vec![BEN] };
     let changes = [
-        (KeysChange::Encrypt, le![1u8]),
+        (KeysChange::Encrypt { authorization: None }, le![1u8]),
+        (KeysChange::Encrypt { authorization: Authorization::decode_stored(&[1; 205]).ok() }, le![7u8, [1u8; 205]]),
         (KeysChange::Upload { upload: 1, piece: 2, bytes: "piece".into() }, le![2u8, 1u64, 2u8, "piece"]),
         (commit, le![3u8, [1u8; 98], 2u64, 3u32, 4u64, 5u8, "end"]),
         (ask, le![4u8, [1u8; 16], [2u8; 16], 1u32, 103u64]),

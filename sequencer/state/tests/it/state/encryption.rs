@@ -2,17 +2,19 @@
 
 use logstore::id::{ConversationId, HistoryId, TimeMs, UserId};
 use skein_key_formats::Header;
-use skein_state::state::Encryption;
+use skein_state::state::{EncryptedFilter, Encryption};
 use skein_state::{ChangeKeys, Command, GroupEdited, GroupSet, ItemData, KeysChange, Level, Outcome, Refusal};
 
 use super::log::{Log, START_MS, change, edit, id_at, refused};
+
+const ENCRYPT: KeysChange = KeysChange::Encrypt { authorization: None };
 
 #[test]
 fn only_an_admin_of_a_small_and_closed_group_can_encrypt_it() {
     let mut log = Log::new();
     log.upgrade(Level::ELEVENTH);
     let large = log.group(1, &Vec::from_iter(1..=251));
-    assert_eq!(change_keys(&mut log, large, 1, KeysChange::Encrypt), refused(Refusal::LimitReached));
+    assert_eq!(change_keys(&mut log, large, 1, ENCRYPT), refused(Refusal::LimitReached));
     let settings = [
         (GroupEdited::Set(GroupSet::default()), 2, Refusal::NotAllowed),
         (GroupEdited::Set(GroupSet { admins_post: Some(true), ..GroupSet::default() }), 2, Refusal::AdminsPost),
@@ -22,7 +24,7 @@ fn only_an_admin_of_a_small_and_closed_group_can_encrypt_it() {
     for (number, (setting, author, refusal)) in (2..).zip(settings) {
         let group = log.group(number, &[1, 2]);
         log.one(edit(group, 1, setting, id_at(START_MS, 100 + number)));
-        assert_eq!(change_keys(&mut log, group, author, KeysChange::Encrypt), refused(refusal));
+        assert_eq!(change_keys(&mut log, group, author, ENCRYPT), refused(refusal));
     }
 }
 
@@ -31,7 +33,7 @@ fn a_commit_follows_only_a_change_and_neither_a_restore_nor_the_departure_of_an_
     let mut log = Log::new();
     log.upgrade(Level::ELEVENTH);
     let group = log.group(1, &[1, 2, 3, 4]);
-    change_keys(&mut log, group, 1, KeysChange::Encrypt);
+    change_keys(&mut log, group, 1, ENCRYPT);
     let kick = |log: &mut Log, user| log.one(change(group, 1, &[], &[user], id_at(START_MS, 100 + user)));
     let (stale, commit, restart) = (refused(Refusal::StaleKey), false, true);
     assert_eq!(
@@ -47,6 +49,25 @@ fn a_commit_follows_only_a_change_and_neither_a_restore_nor_the_departure_of_an_
     assert_eq!(keys_of(&log, group).valid_keys(HistoryId(99)).count(), 0);
     assert_eq!([commit, restart].map(|kind| add_entry(&mut log, group, 1, kind)), [stale, Outcome::Done]);
     assert_eq!(log.replayed().digest(), log.state.digest());
+}
+
+#[test]
+fn the_filter_has_every_encrypted_conversation_and_few_others() {
+    let mut log = Log::new();
+    log.upgrade(Level::ELEVENTH);
+    let [group, plain] = [1, 2].map(|number| log.group(number, &[1, 2]));
+    change_keys(&mut log, plain, 2, ENCRYPT);
+    assert!(log.state.own_row().encrypted.is_empty());
+    change_keys(&mut log, group, 1, ENCRYPT);
+    let mut filter = log.state.own_row().encrypted.clone();
+    assert_eq!([group, plain].map(|id| filter.may_contain(id)), [true, false]);
+
+    let directs = |users: std::ops::Range<u64>| users.map(|user| ConversationId::direct(UserId(1), UserId(user << 21)));
+    let mut other = EncryptedFilter::default();
+    directs(1..656).for_each(|id| other.insert(id));
+    filter.merge(&other);
+    assert!(directs(1..656).chain([group]).all(|id| filter.may_contain(id)));
+    assert!(directs(1000..11_000).filter(|id| filter.may_contain(*id)).count() < 200, "about one in a hundred");
 }
 
 fn keys_of(log: &Log, group: ConversationId) -> Encryption {

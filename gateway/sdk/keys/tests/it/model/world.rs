@@ -19,7 +19,7 @@ pub const MALLORY: UserId = UserId(5);
 /// An honest sender needs one entry. The other rounds are for a refused envelope and the send.
 const ROUNDS_PER_SEND: usize = 3;
 
-/// How the dishonest member spoils a commit or a restart.
+/// The way in which the dishonest member spoils a commit or a restart.
 #[derive(Clone, Copy)]
 enum Sabotage {
     /// Its Welcome opens for nobody.

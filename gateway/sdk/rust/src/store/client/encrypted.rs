@@ -12,7 +12,7 @@ use skein_model::{Extras, ReportReason};
 use super::{Client, SharedClientState, Store, StoreError};
 use crate::{Connection, Event, HistoryQuery, Record, ThreadRoots, ThreadedPage};
 
-/// Where records come from.
+/// The source of records.
 #[derive(Clone, Copy)]
 pub(super) enum Source {
     Session,
