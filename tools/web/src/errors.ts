@@ -11,10 +11,15 @@ export function describeError(error: unknown): string {
   // These refusals share their code with many others.
   if (hasCode(error, "not_allowed") && /has not set up encryption/.test(String(error)))
     return t().membersNeedEncryption;
-  if (hasCode(error, "not_allowed") && /safety number/.test(String(error))) return t().checkSafetyNumberFirst;
+  if (needsConsent(error)) return t().checkSafetyNumberFirst;
   const refusals: Partial<Record<string, string>> = t().refusals;
   const translation = error instanceof SkeinError ? refusals[error.code] : undefined;
   return translation ?? t().failed(error instanceof Error ? error.message : String(error));
+}
+
+/** Whether a message was held back because the keys of a verified member have changed. */
+export function needsConsent(error: unknown): boolean {
+  return hasCode(error, "not_allowed") && /safety number/.test(String(error));
 }
 
 export function isUnreachable(error: unknown): boolean {

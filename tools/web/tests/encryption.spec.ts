@@ -48,6 +48,9 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   await phone.openChat("alice");
   await expect(phone.texts.last()).toHaveText("Encrypted message, waiting for its key");
   await checkScreen(phone.page, "phone-encrypted-locked");
+  const otherTab = await phone.duplicateTab();
+  await expect(otherTab.texts.last()).toHaveText("Encrypted message, waiting for its key");
+  await phone.page.bringToFront();
   await phone.button("Enter recovery key").click();
   await phone.dialog.getByLabel("Recovery key").fill(key.slice(1));
   await phone.button("Confirm").click();
@@ -57,8 +60,16 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   await expect(phone.list("Devices")).toHaveCount(2);
   await phone.page.keyboard.press("Escape");
   await expect(phone.message("only for us")).toBeVisible();
+  await expect(otherTab.message("only for us")).toBeVisible();
+  await otherTab.page.close();
   const [download] = await Promise.all([phone.page.waitForEvent("download"), phone.button(/route\.txt/).click()]);
   expect(await readFile(await download.path())).toEqual(FILE.buffer);
+
+  const broken = await visit({ serviceWorkers: "block" });
+  await broken.page.route("**/keys.wasm", (route) => route.fulfill({ status: 404 }));
+  await broken.signIn("bob");
+  await expect(broken.page.getByRole("alert")).toContainText("keys.wasm answered 404");
+  await broken.page.close();
 
   await phone.actOnMessage("the way", "Report message");
   await phone.dialog.getByRole("combobox", { name: "Reason" }).selectOption({ label: "Fraud or a scam" });
@@ -82,12 +93,7 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   ]);
   expect(await readFile(await disclosed.path())).toEqual(FILE.buffer);
 
-  await bob.openTab("Settings");
-  await bob.button("Encryption").click();
-  await bob.button("Replace recovery key").click();
-  await bob.button("Replace recovery key").click();
-  await saveNewKey(bob, "bob-demo");
-  await expect(bob.dialog).toBeHidden();
+  await replaceKey(bob);
   await bob.send("with a new key");
   await expect(alice.page.getByRole("alert")).toContainText("has changed");
   await checkScreen(alice.page, "desktop-encrypted");
@@ -96,7 +102,31 @@ test("two users encrypt their chat, and a new device reads it with the recovery 
   await checkScreen(alice.page, "desktop-safety-number");
   await alice.submitDialog("They match");
   await expect(alice.page.getByRole("alert")).toBeHidden();
+
+  await replaceKey(bob);
+  await alice.composer.fill("after consent");
+  await alice.composer.press("Enter");
+  await expect(alice.page.getByText("Check it before you send")).toBeVisible();
+  await alice.page.getByRole("alert").getByRole("button", { name: "Safety number" }).click();
+  await alice.submitDialog("Go on without comparing");
+  await expect(bob.texts.last()).toHaveText("after consent");
+  await expect(alice.page.getByRole("alert")).toBeHidden();
+
+  await alice.actOnMessage("only for us", "Forward");
+  await alice.dialog.getByRole("button", { name: "welcome" }).click();
+  await expect(alice.dialog).toContainText("the server will be able to read this message");
+  await alice.submitDialog("Forward");
+  await expect(alice.chatRow("welcome")).toContainText("only for us");
 });
+
+async function replaceKey(user: User): Promise<void> {
+  await user.openTab("Settings");
+  await user.button("Encryption").click();
+  await user.button("Replace recovery key").click();
+  await user.button("Replace recovery key").click();
+  await saveNewKey(user, "bob-demo");
+  await expect(user.dialog).toBeHidden();
+}
 
 async function saveNewKey(user: User, password?: string): Promise<string> {
   const key = await user.dialog.getByRole("status", { name: "Recovery key" }).innerText();

@@ -525,6 +525,9 @@ export const en = {
   clearVerification: "Clear verification",
   checkSafetyNumberFirst: "A member’s safety number has changed. Check it before you send.",
   otherIdentity: "Signed with another safety number than the sender’s present one",
+  cannotLoadEncryption: (reason: string) => `Encrypted chats need a part of this app that did not load: ${reason}`,
+  forwardUnencrypted: (title: string) =>
+    `The chat ${title} is not encrypted, so the server will be able to read this message.`,
   cannotForwardEncrypted:
     "Only texts can be forwarded into or out of an encrypted chat. Save a file and send it again.",
   searchedEncrypted: "This chat is encrypted, so only the messages on this device were searched.",

@@ -511,6 +511,8 @@ export const zhHans: Texts = {
   clearVerification: "清除核对状态",
   checkSafetyNumberFirst: "有成员的安全码已变更，请先核对再发送。",
   otherIdentity: "签名所用的安全码与发送者当前的不同",
+  cannotLoadEncryption: (reason) => `加密聊天所需的应用组件未能加载：${reason}`,
+  forwardUnencrypted: (title) => `聊天 ${title} 未加密，服务器将能读取这条消息。`,
   cannotForwardEncrypted: "加密聊天只能转入或转出文字。请保存文件后重新发送。",
   searchedEncrypted: "此聊天已加密，因此只搜索了此设备上的消息。",
   reportEncryptedText: "管理员将能读取这条消息及其文件，但无法读取其他加密消息。发送者不会收到通知。",

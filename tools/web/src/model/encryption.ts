@@ -1,11 +1,22 @@
-// What the app knows about end-to-end encryption. Its code is loaded only once a chat or the user needs it.
+// The app's state of end-to-end encryption. Its code is loaded only once a chat or the user needs it.
 
 import { signal } from "@preact/signals";
 import { toHex, type EncryptionNotice, type EncryptionState, type Session } from "skein-client";
 import { baseUrl } from "../base.ts";
+import { needsConsent } from "../errors.ts";
+
+/** The reason why the last attempt to load that code has failed. */
+export const loadFailure = signal<string>();
 
 export async function loadKeys(): Promise<unknown> {
-  return (await import("../lazy/keys.ts")).loadKeys(`${baseUrl}/keys.wasm`)();
+  try {
+    const module = await (await import("../lazy/keys.ts")).loadKeys(`${baseUrl}/keys.wasm`)();
+    loadFailure.value = undefined;
+    return module;
+  } catch (error) {
+    loadFailure.value = error instanceof Error ? error.message : String(error);
+    throw error;
+  }
 }
 
 export class Keys {
@@ -29,6 +40,12 @@ export class Keys {
     const isAboutPeer = ({ kind, user }: EncryptionNotice) => user === peer && kind !== "unannounced_reader";
     const isHere = (notice: EncryptionNotice) => toHex(notice.conversation) === toHex(conversation);
     return (this.state.value?.notices ?? []).filter((notice) => isHere(notice) || isAboutPeer(notice));
+  }
+
+  /** Accepts a user's present keys, and sends the messages that have waited for that. */
+  async consent(user: bigint, digits: string, isVerified: boolean): Promise<void> {
+    await this.session.encryption.setVerified(user, digits, isVerified);
+    for (const { id, error } of this.session.pending()) if (needsConsent(error)) await this.session.retry(id);
   }
 
   /** Reads the stored state, and asks the server if there is none. */

@@ -19,6 +19,7 @@ import { PlaybackBar } from "./chat/audio.tsx";
 import { Chat } from "./chat/chat.tsx";
 import { guardDrafts } from "./chat/recovery.ts";
 import { useAccount } from "./context.ts";
+import { LoadFailureBar } from "./encryption/chat.tsx";
 import { UnknownChat } from "./join.tsx";
 import { NotificationOffer } from "./notification-offer.tsx";
 import { SidePanel } from "./panels/panel.tsx";
@@ -41,6 +42,7 @@ export function Shell() {
       <div class="connection" role="status">
         <ConnectionBanner />
       </div>
+      <LoadFailureBar />
       <Rings />
       <NotificationOffer />
       <PlaybackBar />

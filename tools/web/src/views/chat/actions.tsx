@@ -98,9 +98,16 @@ function ForwardDialog({ message }: { message: proto.Record }) {
   );
 
   async function forwardTo(row: proto.Conversation) {
+    const [{ keys, session }, title] = [account, isolate(account.title(row))];
+    const forward = async () => {
+      await forwardMessage(account, message, row.conversation);
+      showToast(t().forwardedTo(title));
+    };
+    const isSecret = message.seqId >= (session.encryption.encryptedFrom(message.conversation) ?? Infinity);
+    if (isSecret && !keys.isEncrypted(row.conversation) && !message.extras?.media.length)
+      return confirmAction(t().forward, t().forwardUnencrypted(title), forward);
     closeDialog();
-    await forwardMessage(account, message, row.conversation);
-    showToast(t().forwardedTo(isolate(account.title(row))));
+    await forward();
   }
 
   return (

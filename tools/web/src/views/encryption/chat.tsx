@@ -1,4 +1,4 @@
-// What an encrypted chat tells the user: that this device needs a key, who has changed, and which messages to distrust.
+// The warnings of an encrypted chat: that this device needs a key, who has changed, and which messages to distrust.
 
 import { useSignal } from "@preact/signals";
 import { KeyRound, LockOpen, ShieldAlert } from "lucide-preact";
@@ -6,6 +6,7 @@ import { useEffect } from "preact/hooks";
 import type { EncryptionNotice, proto } from "skein-client";
 import { isolate } from "../../i18n/format.ts";
 import { t } from "../../i18n/index.ts";
+import { loadFailure } from "../../model/encryption.ts";
 import { reportFailure } from "../../ui/toast.tsx";
 import { useAccount } from "../context.ts";
 import { openEncryptionSettings } from "./account.tsx";
@@ -23,6 +24,20 @@ export function EncryptionBar({ row }: { row: proto.Conversation }) {
       {t().deviceNeedsKey}
       <button class="link" onClick={openEncryptionSettings}>
         {t().enterRecoveryKey}
+      </button>
+    </div>
+  );
+}
+
+/** Without that code, the session cannot get past an encrypted message, so this is shown above all chats. */
+export function LoadFailureBar() {
+  if (loadFailure.value === undefined) return null;
+  return (
+    <div class="top-bar" role="alert">
+      <ShieldAlert size={16} />
+      {t().cannotLoadEncryption(isolate(loadFailure.value))}
+      <button class="link" onClick={() => location.reload()}>
+        {t().retry}
       </button>
     </div>
   );

@@ -99,10 +99,10 @@ function ReadersDialog({ row: { conversation } }: Props) {
 }
 
 function SafetyNumberDialog({ user }: { user: bigint }) {
-  const { session, people } = useAccount();
+  const { session, people, keys } = useAccount();
   const { value: number, status } = useLoaded(() => session.encryption.safetyNumber(user));
   const decide = (digits: string, verified: boolean) => () =>
-    reportFailure(session.encryption.setVerified(user, digits, verified).then(closeDialog));
+    reportFailure(keys.consent(user, digits, verified).then(closeDialog));
   return (
     <Dialog title={t().safetyNumber}>
       <div class="form">
