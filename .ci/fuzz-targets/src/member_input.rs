@@ -8,7 +8,9 @@ use logstore::id::{ClientMsgId, UserId};
 use prost::Message;
 use serde_json::Value;
 use skein_keys::keyring::payload_of;
-use skein_keys::{Credential, Device, Entry, FileKey, Header, Key, KeyLog, Origin, RecoveryKey, Roster, SignedMessage};
+use skein_keys::{
+    Authorization, Credential, Device, Entry, FileKey, Header, Key, KeyLog, Origin, RecoveryKey, Roster, SignedMessage,
+};
 use skein_protocol::proto;
 
 static PUBLISHED: LazyLock<Published> = LazyLock::new(Published::read);
@@ -39,8 +41,20 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let (file_key, file) = FileKey::encrypt(reader, ClientMsgId(1), b"a file");
     let (header, credential, file) =
         (restart.header.encode(), reader.credential().encode(), [file_key.encode(), file].concat());
-    let inputs =
-        [&restart.welcome, &commit.commit, &package, &share, envelope, &payload, &signed, &file, &header, &credential];
+    let authorization = reader.authorize(origin.conversation).encode();
+    let inputs = [
+        &restart.welcome,
+        &commit.commit,
+        &package,
+        &share,
+        envelope,
+        &payload,
+        &signed,
+        &file,
+        &header,
+        &credential,
+        &authorization,
+    ];
     let seeds = Vec::from_iter((0..).zip(inputs).map(|(kind, input)| [&[kind], &input[..]].concat()));
     assert!(seeds.iter().all(|seed| accepts(seed)), "a seed is refused");
     seeds
@@ -52,7 +66,7 @@ fn accepts(input: &[u8]) -> bool {
         log.apply(reader, &entry).inspect(|key| assert_eq!(key.header, entry.header)).is_ok()
     };
     let Some((kind, input)) = input.split_first() else { return false };
-    match kind % 10 {
+    match kind % 11 {
         0 => apply(KeyLog::new(origin.conversation), Entry::new(restart.header, Vec::new(), input.into())),
         1 => apply(
             KeyLog::decode(log).expect("the log was encoded"),
@@ -71,7 +85,8 @@ fn accepts(input: &[u8]) -> bool {
             .split_at_checked(64)
             .is_some_and(|(key, file)| FileKey::decode(key).and_then(|key| key.decrypt(file)).is_ok()),
         8 => Header::decode(input).inspect(|header| assert_eq!(header.encode(), input)).is_ok(),
-        _ => Credential::decode(input).inspect(|credential| assert_eq!(credential.encode(), input)).is_ok(),
+        9 => Credential::decode(input).inspect(|credential| assert_eq!(credential.encode(), input)).is_ok(),
+        _ => Authorization::decode(input, origin.conversation).inspect(|one| assert_eq!(one.encode(), input)).is_ok(),
     }
 }
 
