@@ -5,6 +5,8 @@
 //!
 //! - One task applies entries, in log order.
 //! - The write lock is held for one entry at a time.
+//! - The rows on disk get other segments or another store only under the write lock. Their filters decide which rows
+//!   count as absent, and that must not change between the check of an entry's rows and its application.
 //! - An entry is added to the tail (the in-memory buffer of recently applied entries) before its proposer gets a
 //!   response.
 //! - Every log entry adds exactly one batch to the in-memory buffer of recently applied entries (the tail).
@@ -30,6 +32,7 @@ use crate::state::{SealedIds, ShardState, SharedWindow};
 use crate::store::SealedRows;
 #[cfg(test)]
 use crate::store::StateSource;
+use crate::store::cache::StateCache;
 use crate::tail::{AppliedLogTail, TailBatch};
 use crate::{Applied, Level, Result, ShardScale};
 
@@ -362,10 +365,10 @@ impl ShardCore {
     /// Switches to a segment set that holds all log entries up to the `Seal` command numbered `generation`, and frees
     /// the in-memory copy of that data. `ids` are those of the generation.
     pub(crate) fn switch_to_sealed_segments(&self, sealed: Arc<SegmentSet>, generation: u64, ids: SealedIds) {
-        // Make the state rows readable from the new segments first. Only then is it safe to evict them from memory.
-        self.rows.publish(sealed.clone());
         let gone = {
             let (state, records) = &mut *self.state.write();
+            // Make the state rows readable from the new segments first. Only then is it safe to evict them from memory.
+            self.rows.publish(sealed.clone());
             self.staging.sealed_changed();
             state.condense_ids(generation, ids);
             state.release_published(generation);
@@ -417,11 +420,21 @@ impl ShardCore {
 
     /// Switches to a compacted set of segment files with the same contents.
     pub(crate) fn switch_to_compacted_segments(&self, sealed: Arc<SegmentSet>) {
-        self.rows.publish(sealed.clone());
-        let before = self.state.write().1.replace(sealed);
+        let before = {
+            let (_, records) = &mut *self.state.write();
+            self.rows.publish(sealed.clone());
+            records.replace(sealed)
+        };
         // Dropping the old segment set may delete files, so do it after releasing the state lock, which is needed to
         // apply entries.
         drop(before);
+    }
+
+    /// Starts reading rows from a state store.
+    pub(crate) fn switch_to_store(&self, store: Arc<StateCache>) {
+        // Closing the former store writes to its file, so that happens after the lock is released.
+        let _before = self.rows.store();
+        self.with_state(|_| self.rows.set_store(store));
     }
 
     /// The time since this replica last applied commands or loaded its state, rounded down to seconds as in an entry.
@@ -520,6 +533,30 @@ mod tests {
     use super::*;
     use crate::raft::types::{RaftLeader, RaftLogId};
     use crate::store::NothingSealed;
+
+    #[test]
+    fn the_rows_on_disk_do_not_change_while_the_state_is_locked() {
+        let new_core = || ShardCore::new(ShardId(0), Arc::new(NothingSealed), 1 << 20, 1 << 20);
+        let (core, segments) = (new_core(), new_core().rows.segments());
+        let disk = logstore::io::faulty::FaultyDisk::new().handle();
+        let store = Arc::new(StateCache::open(disk, "store", ShardId(0), 1 << 20).unwrap().cache);
+        let sources = || (Arc::as_ptr(&core.rows.segments()), core.rows.store().is_some());
+        let switches: [&(dyn Fn() + Sync); 2] =
+            [&|| core.switch_to_compacted_segments(segments.clone()), &|| core.switch_to_store(store.clone())];
+        for switch in switches {
+            let before = sources();
+            std::thread::scope(|scope| {
+                let _locked = core.read();
+                let switching = scope.spawn(switch);
+                // A writer that waits keeps further readers out.
+                while core.try_read().is_some() && !switching.is_finished() {
+                    std::thread::yield_now();
+                }
+                assert_eq!(sources(), before);
+            });
+            assert_ne!(sources(), before);
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn idle_time_continues_through_a_compaction_and_restarts_with_a_snapshot() {

@@ -20,8 +20,8 @@ use crate::store::cache::{Mark, StateCache};
 use crate::{Error, Result};
 
 /// Applies the changed rows of the merged segments to the state store. Returns the number of the last `Seal` command
-/// that the store then covers. An existing store is also accepted if it matches the previous manifest, `before`. Reads
-/// start using the store as soon as it matches a segment of the current set, `now`. Stops with
+/// that the store then covers. An existing store is also accepted if it matches the previous manifest, `before`. The store
+/// is passed to `use_store` as soon as it matches a segment of the current set, `now`. Stops with
 /// [`logstore::Error::Cancelled`] when `should_continue` returns false.
 pub(super) fn update_store_from_segments(
     disk: &Arc<dyn Disk>,
@@ -30,8 +30,9 @@ pub(super) fn update_store_from_segments(
     now: &SegmentSet,
     pace: &mut dyn FnMut(u64),
     should_continue: &dyn Fn() -> bool,
+    use_store: &dyn Fn(Arc<StateCache>),
 ) -> Result<SegmentOrdinal> {
-    match apply_segment_deltas(disk, rows, before, now, pace, should_continue) {
+    let updated = match apply_segment_deltas(disk, rows, before, now, pace, should_continue) {
         Err(Error::StoreDamaged { what, .. }) => {
             let shard = now.manifest().shard();
             tracing::warn!(shard = shard.0, what, "the state store is damaged; rebuilding it from segments");
@@ -40,7 +41,11 @@ pub(super) fn update_store_from_segments(
             apply_segment_deltas(disk, rows, before, now, pace, should_continue)
         }
         done => done,
-    }
+    };
+    let Some(store) = updated? else { return Ok(SegmentOrdinal(0)) };
+    let mark = SegmentOrdinal(store.mark().ordinal);
+    use_store(store);
+    Ok(mark)
 }
 
 /// Opens the shard's on-disk state store, if there is one that matches the manifest.
@@ -84,9 +89,9 @@ fn apply_segment_deltas(
     now: &SegmentSet,
     pace: &mut dyn FnMut(u64),
     should_continue: &dyn Fn() -> bool,
-) -> Result<SegmentOrdinal> {
+) -> Result<Option<Arc<StateCache>>> {
     let merged = now.segments().iter().rposition(|segment| segment.span().level > Level(0));
-    let Some(newest) = merged else { return Ok(SegmentOrdinal(0)) };
+    let Some(newest) = merged else { return Ok(None) };
     let store = matching_or_empty_store(disk, rows, before, now.manifest())?;
     let is_new = |segment: &&Arc<Segment>| segment.span().last.0 > store.mark().ordinal;
     for segment in now.segments()[..=newest].iter().filter(is_new) {
@@ -103,9 +108,7 @@ fn apply_segment_deltas(
         });
         store.absorb(delta, Mark::of(segment.info()))?;
     }
-    let mark = SegmentOrdinal(store.mark().ordinal);
-    rows.set_store(store);
-    Ok(mark)
+    Ok(Some(store))
 }
 
 /// Returns a usable state store (the on-disk B-tree of state rows). If the existing store holds the state as of the end

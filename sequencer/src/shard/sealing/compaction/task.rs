@@ -194,10 +194,15 @@ impl MergeJob {
         let _nobody_installs = core.sealing().building.read();
         let set = core.read().1.sealed().clone();
         let mut pace = |bytes| yield_and_throttle(turn, pacer, bytes);
-        let mark =
-            state_store::update_store_from_segments(journal.disk(), core.rows(), before, &set, &mut pace, &|| {
-                should_continue(core)
-            })?;
+        let mark = state_store::update_store_from_segments(
+            journal.disk(),
+            core.rows(),
+            before,
+            &set,
+            &mut pace,
+            &|| should_continue(core),
+            &|store| core.switch_to_store(store),
+        )?;
         if mark != set.manifest().store_mark() {
             publish_manifest(core, journal, |set| set.manifest().absorbed(mark))?;
         }

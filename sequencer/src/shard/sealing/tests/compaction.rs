@@ -167,7 +167,10 @@ fn a_lost_damaged_or_foreign_store_is_rebuilt_and_changes_nothing() {
         let restored = restore_from_disk(&disk);
         assert_eq!(restored.state.digest_over_sealed().unwrap(), digest, "trial {trial}");
         let (sealed, rows) = (&restored.sealed, &restored.rows);
-        update_store_from_segments(&disk.handle(), rows, sealed.manifest(), sealed, &mut |_| {}, &|| true).unwrap();
+        update_store_from_segments(&disk.handle(), rows, sealed.manifest(), sealed, &mut |_| {}, &|| true, &|store| {
+            rows.set_store(store)
+        })
+        .unwrap();
         assert_eq!(store_hash(rows), whole.0, "trial {trial}");
         assert_eq!(restored.state.digest_over_sealed().unwrap(), digest, "trial {trial}, from the new store");
     }
@@ -197,6 +200,7 @@ fn merging_merged_segments_leaves_the_state_store_rows_unchanged() {
             &sealed,
             &mut |more| bytes += more,
             &|| true,
+            &|store| rows.set_store(store),
         )
         .unwrap();
         assert_eq!(mark, SegmentOrdinal(8));

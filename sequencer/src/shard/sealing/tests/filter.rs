@@ -39,8 +39,7 @@ fn open_and_merge(child: &Child, parent: &Replica) -> (ShardState, Vec<SegmentId
         sealed = Arc::new(sealed.publish(sealed.manifest().merged_by(merged, span.asked_at).unwrap()).unwrap());
     }
     sealed.verify().unwrap();
-    state_store::update_store_from_segments(&disk, &rows, &manifest, &sealed, &mut |_| {}, &|| true).unwrap();
-    rows.lose_store();
+    state_store::update_store_from_segments(&disk, &rows, &manifest, &sealed, &mut |_| {}, &|| true, &drop).unwrap();
     assert!(matches!(audit(&disk, sealed.manifest(), Some(&sealed), 1 << 20).unwrap(), Audit::Sound { .. }));
     (state, sealed.manifest().segments().iter().map(SegmentInfo::id).collect())
 }
