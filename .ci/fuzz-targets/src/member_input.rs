@@ -63,7 +63,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
 fn accepts(input: &[u8]) -> bool {
     let Published { reader, entries: [restart, commit], log, key, envelope, origin } = &*PUBLISHED;
     let apply = |mut log: KeyLog, entry: Entry| {
-        log.apply(reader, &entry).inspect(|key| assert_eq!(key.header, entry.header)).is_ok()
+        log.apply(reader, &entry).inspect(|key| assert_eq!(key.id(), entry.header.id())).is_ok()
     };
     let Some((kind, input)) = input.split_first() else { return false };
     match kind % 11 {
