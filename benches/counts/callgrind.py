@@ -8,7 +8,12 @@ from functools import cache
 from .errors import Failure
 
 # The functions through which Rust's global allocator calls mimalloc. None of them calls another.
-ALLOCATE, ALLOCATE_ZEROED, REALLOCATE = "mi_malloc_aligned", "mi_zalloc_aligned", "mi_realloc_aligned"
+ALLOCATE_SMALL, ALLOCATE = "mi_wmalloc_small", "mi_malloc"
+ALLOCATORS = (
+    *(ALLOCATE_SMALL, ALLOCATE, "mi_malloc_aligned"),
+    *("mi_wzalloc_small", "mi_zalloc", "mi_zalloc_aligned"),
+    *("mi_realloc", "mi_realloc_aligned"),
+)
 # tokio calls this through a task's vtable each time that it runs the task, so it is never inlined.
 POLL_TASK = "tokio::runtime::task::raw::poll"
 # tokio calls this for each task that is spawned, except in the blocking pool.
@@ -65,7 +70,7 @@ class Profile:
         return Profile(instructions - timers - instructions_within(costs, RAFT_VALIDATORS), calls)
 
     def allocations(self) -> int:
-        return self.calls[ALLOCATE] + self.calls[ALLOCATE_ZEROED] + self.calls[REALLOCATE]
+        return sum(self.calls[name] for name in ALLOCATORS)
 
     def task_polls(self) -> int:
         return self.calls[POLL_TASK]
@@ -75,7 +80,7 @@ class Profile:
 
     def require_calls(self) -> None:
         """Fails unless the profile has the calls that serving a new connection makes."""
-        for name in (ALLOCATE, POLL_TASK, SPAWN_TASK):
+        for name in (ALLOCATE_SMALL, POLL_TASK, SPAWN_TASK):
             if not self.calls[name]:
                 raise Failure(f"callgrind saw no call of {name}: the function has been inlined or renamed")
 
@@ -115,7 +120,7 @@ def instructions_within(costs: Counter[tuple[str, str]], name: str) -> int:
 
 def require_symbols(binary: bytes) -> None:
     """Fails unless the binary has the symbols of the functions that a profile need not contain."""
-    symbols = {name: name + "\0" for name in (ALLOCATE, ALLOCATE_ZEROED, REALLOCATE)}
+    symbols = {name: name + "\0" for name in ALLOCATORS}
     # A mangled path has each name's length before it.
     symbols[HEAP_CLEAN_UP] = "".join(f"{len(name)}{name}" for name in HEAP_CLEAN_UP.split("::"))
     for name, symbol in symbols.items():

@@ -1,7 +1,7 @@
 import unittest
 
 from .. import metrics, protobuf, strace
-from ..callgrind import Profile, require_symbols
+from ..callgrind import ALLOCATORS, Profile, require_symbols
 from ..errors import Failure
 
 PROFILE = """\
@@ -10,19 +10,22 @@ summary: 1200
 
 fn=alloc::raw_vec::finish_grow
 0 40
-cfn=mi_malloc_aligned'alloc::raw_vec::finish_grow'run
+cfn=mi_malloc'alloc::raw_vec::finish_grow'run
 calls=3 0
 0 90
-cfn=mi_malloc_aligned'alloc::raw_vec::finish_grow'skein::allocator::collect_if_due'run
+cfn=mi_malloc'alloc::raw_vec::finish_grow'skein::allocator::collect_if_due'run
 calls=11000 0
 0 0
-cfn=mi_realloc_aligned
+cfn=mi_realloc
 calls=2 0
 0 70
+cfn=mi_wmalloc_small
+calls=20 0
+0 0
 
-fn=mi_malloc_aligned
+fn=mi_malloc
 0 60
-cfn=mi_malloc_aligned_at
+cfn=_mi_malloc_generic
 calls=3 0
 0 30
 
@@ -76,7 +79,7 @@ class Callgrind(unittest.TestCase):
         self.assertEqual(Profile.parse(PROFILE).instructions, 1200)
 
     def test_allocations_leave_out_the_clean_up_and_calls_inside_the_allocator(self) -> None:
-        self.assertEqual(Profile.parse(PROFILE).allocations(), 6)
+        self.assertEqual(Profile.parse(PROFILE).allocations(), 26)
 
     def test_polls_include_every_instance_of_the_function(self) -> None:
         self.assertEqual(Profile.parse(PROFILE).task_polls(), 7)
@@ -90,7 +93,7 @@ class Callgrind(unittest.TestCase):
             Profile.parse(PROFILE.replace("raw::poll", "raw::run")).require_calls()
 
     def test_a_missing_symbol_is_an_error(self) -> None:
-        table = b"mi_malloc_aligned\0mi_zalloc_aligned\0mi_realloc_aligned\0_ZN5skein9allocator14collect_if_due17h0E\0"
+        table = "\0".join([*ALLOCATORS, "_ZN5skein9allocator14collect_if_due17h0E", ""]).encode()
         require_symbols(table)
         with self.assertRaisesRegex(Failure, "mi_zalloc_aligned"):
             require_symbols(table.replace(b"mi_zalloc_aligned", b"mi_zalloc_aligned_at"))
