@@ -283,6 +283,7 @@ pub(super) async fn apply_edits_to_history_page(
 #[inline(always)]
 pub fn check_message(limits: &Limits, sender: UserId, message: &Outgoing) -> Option<RequestError> {
     if !(RecordKind::TEXT..=RecordKind::FORWARD).contains(&message.kind.plain()) {
+        std::hint::cold_path();
         return check_other_kind(limits, sender, message);
     }
     check_server_built_message(limits, sender, message)

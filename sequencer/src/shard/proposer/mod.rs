@@ -9,6 +9,7 @@
 //! - At most `entries_in_flight` log entries are submitted to Raft and still unanswered at any time.
 //! - Every proposal is answered exactly once.
 
+mod entry;
 mod hold;
 mod id_lookup;
 mod in_flight;

@@ -114,6 +114,7 @@ impl Pipelines {
     }
 
     /// Accepts a message if it is the next one in its connection's send order for this conversation.
+    #[inline]
     pub(crate) fn accept_if_in_order(&mut self, slot: PipelineSlot, conversation: ConversationId) -> SendOrderVerdict {
         if self.places.len() >= self.scale.apply(PIPELINES_MAX) {
             metrics::counter!("skein_pipelines_forgotten_total").increment(self.places.len() as u64);

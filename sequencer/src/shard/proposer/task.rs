@@ -15,9 +15,10 @@ use crate::raft::types::{OnComplete, Payload};
 use crate::runtime::{Gatherer, Speculation};
 use crate::shard::core::ShardCore;
 use crate::shard::log_time::Timestamp;
+use crate::shard::proposer::entry::EntryInProgress;
 use crate::shard::proposer::hold::passes_hold;
 use crate::shard::proposer::id_lookup::{IdLookupResult, IdLookups};
-use crate::shard::proposer::in_flight::{InFlightEntry, TemporarilyRefusableMessage};
+use crate::shard::proposer::in_flight::InFlightEntry;
 use crate::shard::proposer::lookup_limit::may_be_refused_temporarily;
 use crate::shard::proposer::member_lookup::{MemberLookupResult, MemberLookups};
 use crate::shard::proposer::pacer::{EntryPacer, LARGE_ENTRY_BYTES, Turn};
@@ -25,12 +26,12 @@ use crate::shard::proposer::pending::PendingProposal;
 use crate::shard::proposer::pipeline::{Pipelines, SendOrderVerdict};
 use crate::shard::proposer::plaintext::{self, PlaintextCheck};
 use crate::shard::proposer::reads::PendingLookupReason;
-use crate::shard::proposer::reply::{CommandResult, ReplyTicket};
+use crate::shard::proposer::reply::CommandResult;
 use crate::shard::proposer::{Proposer, ProposerEvent, receipts};
 use crate::state::{RecordHeaderFields, duplicate_or_conflict, head_fields_of};
 use crate::{
-    BatchBuilder, Clock, Command, GroupChange, Level, MessageName, Outcome, PipelineSlot, ProposalError, Refusal, Send,
-    Stored, encoded_len, runtime,
+    Clock, Command, GroupChange, Level, MessageName, Outcome, PipelineSlot, ProposalError, Refusal, Send, Stored,
+    runtime,
 };
 
 /// Interval for checking that this node is still the leader, while waiting for an entry to be appended.
@@ -71,15 +72,6 @@ struct SubmittedEntries {
     entries: u64,
     /// The number of submitted entries that Raft refused.
     refused: Arc<AtomicU64>,
-}
-
-/// The Raft log entry that the proposer is currently filling with commands.
-struct EntryInProgress {
-    builder: BatchBuilder,
-    tickets: Vec<ReplyTicket>,
-    undecided: Vec<TemporarilyRefusableMessage>,
-    bytes_max: usize,
-    time: Timestamp,
 }
 
 /// Whether a command is added to the entry being built, answered directly or made to wait.
@@ -412,6 +404,7 @@ impl ProposerTask {
 
     /// Whether a message's id has left the dedup window, is about to, or is probably in a segment. Applying the entry
     /// would find the last kind too, but all replicas would wait for that read, and no limit on the sender would apply.
+    #[inline(always)]
     fn needs_look_up(&self, send: &Send, time: &Timestamp) -> bool {
         let (conversation, sender, id) = (send.conversation, send.sender, send.client_msg_id);
         time.dedup_time.is_none_or(|now| may_be_refused_temporarily(id, now))
@@ -578,57 +571,6 @@ impl From<PendingLookupReason> for CommandAdmission {
             PendingLookupReason::Wait => CommandAdmission::Hold,
             PendingLookupReason::Refused(why) => CommandAdmission::Answer(Err(why)),
         }
-    }
-}
-
-impl EntryInProgress {
-    /// Creates an empty entry, with exactly the room for the first proposals of `pending` that fit into it.
-    fn with_room_for(pending: &VecDeque<PendingProposal>, time: Timestamp, bytes_max: usize) -> EntryInProgress {
-        let (mut proposals, mut bytes) = (0, 0);
-        for next in pending.iter().map(|work| work.queue_quota_usage().bytes) {
-            if bytes + next > bytes_max {
-                break;
-            }
-            (proposals, bytes) = (proposals + 1, bytes + next);
-        }
-        let (builder, tickets) = (BatchBuilder::with_capacity(bytes), Vec::with_capacity(proposals));
-        EntryInProgress { builder, tickets, undecided: Vec::new(), bytes_max, time }
-    }
-
-    fn is_empty(&self) -> bool {
-        self.builder.is_empty()
-    }
-
-    /// Whether the proposal `work` should be added to this entry. A proposal that would fit whole in the next entry is
-    /// not split to fill this one.
-    fn should_include_proposal(&self, work: &PendingProposal) -> bool {
-        self.is_empty() || self.builder.len() + work.queue_quota_usage().bytes <= self.bytes_max
-    }
-
-    /// Whether the command fits in this log entry. A command larger than the entry size limit gets an entry to itself.
-    /// A `Level` command (a format upgrade) also gets its own entry, because an older release skips the whole entry
-    /// that contains such a command. So do the steps of a split.
-    fn fits(&self, command: &Command) -> bool {
-        let may_share = !command.needs_own_entry();
-        self.is_empty() || (may_share && self.builder.len() + encoded_len(command) <= self.bytes_max)
-    }
-
-    fn push(&mut self, command: &Command) {
-        self.builder.add(command);
-        if command.needs_own_entry() {
-            self.bytes_max = 0;
-        }
-    }
-
-    fn track_message_awaiting_outcome(&mut self, command: &Command, slot: Option<PipelineSlot>) {
-        if let (Command::Send(send), Some(slot)) = (command, slot) {
-            self.undecided.push(TemporarilyRefusableMessage {
-                index: self.builder.count() as usize,
-                slot,
-                conversation: send.conversation,
-            });
-        }
-        self.push(command);
     }
 }
 
