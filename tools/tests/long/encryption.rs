@@ -72,8 +72,17 @@ fn a_members_device_encrypts_again_what_a_restore_has_made_plain_and_the_command
         wait_for("the encryption to return", is_encrypted).await;
     });
     restored.sign_in("alice");
-    let refusal = restored.run(&["send", "--group", "team", "anchovy", "--profile", "alice"]).stderr_text();
-    assert!(refusal.contains("the command line has no keys"), "{refusal}");
+    let (id, file) = (group.to_string(), restored.path("anchovy.txt"));
+    std::fs::write(&file, "anchovy").unwrap();
+    for command in [
+        &["send", "--group", "team", "anchovy"][..],
+        &["message", "edit", &id, "1", "anchovy"],
+        &["keep", "--group", "team", "--draft", "anchovy"],
+        &["media", "put", "--group", "team", file.to_str().unwrap()],
+    ] {
+        let refusal = restored.run(&[command, &["--profile", "alice"]].concat()).stderr_text();
+        assert!(refusal.contains("the command line has no keys"), "{command:?}: {refusal}");
+    }
 }
 
 /// This fixture has only `data`, in which the 1:1 of `alice` and `bob` is encrypted, with an authorization. That is sealed,
@@ -103,6 +112,10 @@ fn assert_keeps_no_plaintext(node: &TestNode) {
             assert_eq!(unaware.send(1, &[message]).await.unwrap()[0].is_ok(), *text == stored);
         }
     });
+    let (rows, data) = (format!("recipient,sender,id,sent_at,text\nbob,alice,a,1500000000,{refused}\n"), node.data());
+    let import = ["import", "--from=plain", "-", "--live", "--match-existing", "--data-dir", data.to_str().unwrap()];
+    let warning = node.run_with_input(&import, rows.as_bytes()).done().stderr_text();
+    assert!(warning.contains("line 2: left out a message: the conversation is encrypted"), "{warning}");
     assert_eq!(found_in_files(&node.data(), &[&refused, &stored]), [stored.as_str()].into());
 }
 

@@ -1,5 +1,5 @@
-//! Keeps plaintext for an encrypted conversation out of the log. A released client sends it, and so does a device that has
-//! not yet heard of the encryption.
+//! Keeps plaintext for an encrypted conversation out of the log. It comes from released clients, from devices that have
+//! not yet heard of the encryption, and from imports.
 //!
 //! Invariants:
 //!
@@ -17,7 +17,7 @@ use crate::shard::proposer::member_lookup::try_read_state;
 use crate::shard::proposer::reads::{PendingLookupReason, PendingReads};
 use crate::shard::proposer::{Proposer, ProposerEvent};
 use crate::state::{EncryptedFilter, ShardState, StateView};
-use crate::{Command, MessageName, Personal, PersonalChange, ProposalError, runtime};
+use crate::{Command, Import, MessageName, Personal, PersonalChange, PlainContent, PlainStep, ProposalError, runtime};
 
 /// An empty draft would delete the stored one, instead of being refused.
 const DRAFT_PLACEHOLDER: &str = "\0";
@@ -46,6 +46,10 @@ impl PlaintextCheck {
             Command::Personal(Personal { conversation, what: PersonalChange::Draft(text), .. }) if !text.is_empty() => {
                 *conversation
             }
+            Command::Import(import) => match &**import {
+                Import::Plain(PlainStep::Record(record)) => record.conversation,
+                _ => return None,
+            },
             _ => return None,
         };
         self.filter.may_contain(conversation).then_some(conversation)
@@ -79,6 +83,13 @@ pub(super) fn remove_text(command: &mut Command, state: &ShardState) {
             send.body = Bytes::new();
         }
         Command::Personal(change) => change.what = PersonalChange::Draft(DRAFT_PLACEHOLDER.into()),
+        Command::Import(import) => {
+            if let Import::Plain(PlainStep::Record(record)) = &mut **import
+                && let PlainContent::Message { body, .. } | PlainContent::Edit { body, .. } = &mut record.content
+            {
+                body.clear();
+            }
+        }
         _ => unreachable!("no other command is a suspect"),
     }
 }
