@@ -171,9 +171,7 @@ impl Calls {
         check_signal_length(&signal, ENCRYPTED_SIGNAL_BYTES_MAX)?;
         self.core.check_user_rate(&self.signals, require_number(from)?.user, "too many call signals").await?;
         if let Err(too_long) = check_signal_length(&signal, SIGNAL_BYTES_MAX) {
-            let id = signal.conversation;
-            let is_envelope = |state: &StateView<'_>| state.is_encrypted(id).then_some(()).ok_or(too_long.clone());
-            self.core.check_state_with_fresh_retry(self.core.shard_of(id), is_envelope).await?;
+            self.core.require_encrypted(signal.conversation, too_long).await?;
         }
         let call = self.read(from.user, signal.conversation, require_seq(signal.seq)?).await?;
         let call = self.keep_alive(from, call).await?;

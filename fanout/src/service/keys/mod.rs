@@ -53,8 +53,8 @@ impl Keys {
         Keys { core, opens, enrolments, items, pieces }
     }
 
-    /// Turns encryption on, unless it is on. Returns the record that did so. With an authorization, it acts for the user
-    /// who has signed that.
+    /// Turns encryption on, unless it is already on, and returns the record that did so. If an authorization is given,
+    /// its signer is the record's author.
     pub async fn encrypt(
         &self,
         user: UserId,
@@ -126,6 +126,17 @@ impl ServiceContext {
         Ok(self.shard_of(conversation).look(|state| state.is_encrypted(conversation)).await?)
     }
 
+    /// Fails with `refusal` unless the conversation is encrypted. A stale replica does not cause the failure.
+    pub(super) async fn require_encrypted(
+        &self,
+        conversation: ConversationId,
+        refusal: RequestError,
+    ) -> Result<(), RequestError> {
+        let check =
+            |state: &StateView<'_>| state.is_encrypted(conversation).then_some(()).ok_or_else(|| refusal.clone());
+        self.check_state_with_fresh_retry(self.shard_of(conversation), check).await
+    }
+
     /// Refuses a text for an encrypted conversation, before a hook or the log gets it.
     pub(super) async fn check_not_plaintext(&self, message: &Outgoing) -> Result<(), RequestError> {
         if message.kind.plain() != RecordKind::ENCRYPTED && self.is_encrypted(message.conversation).await? {
@@ -141,7 +152,7 @@ impl ServiceContext {
         group: ConversationId,
         users: &[UserId],
     ) -> Result<(), RequestError> {
-        if users.is_empty() || !self.is_encrypted(group).await? {
+        if users.is_empty() || self.sequencer.level() < Level::ELEVENTH {
             return Ok(());
         }
         let joining = |state: &StateView<'_>| {

@@ -14,7 +14,6 @@ use futures::future::join_all;
 use hashbrown::HashMap;
 use logstore::RecordKind;
 use logstore::id::{ConversationId, MediaId, SeqId, TimeMs, UserId};
-use sequencer::state::StateView;
 use sequencer::{MediaStep, MessageName, Record};
 use skein_model::MediaAbout;
 use tokio::runtime::Handle;
@@ -136,10 +135,7 @@ impl Media {
             return Ok(());
         }
         let why = "the file is encrypted, and this conversation is not: upload the file again";
-        let has_keys = |state: &StateView<'_>| {
-            state.is_encrypted(conversation).then_some(()).ok_or_else(|| RequestError::new(Code::NotAllowed, why))
-        };
-        self.core.check_state_with_fresh_retry(self.core.shard_of(conversation), has_keys).await
+        self.core.require_encrypted(conversation, RequestError::new(Code::NotAllowed, why)).await
     }
 
     async fn record_reference(&self, message: MessageName, media: MediaId) -> Result<(), RequestError> {
