@@ -18,10 +18,17 @@ const MIME_BYTES_MAX: usize = FIXED_LIMITS.media_type_bytes;
 const NAME_CHARS_MAX: usize = FIXED_LIMITS.media_name_bytes / 4;
 /// The MIME type used when an upload declares none. Browsers report no type for an unknown file extension.
 const UNKNOWN_TYPE: &str = "application/octet-stream";
+/// An encrypted file has a tag after each chunk; see `docs/protocol/encryption.md`.
+const CHUNK_BYTES: u64 = 65_536;
+const TAG_BYTES: u64 = 16;
 
 /// Checks an upload's metadata against the allowed `types` and the size limit, and normalizes its type.
 pub fn validate(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<MediaAbout, RequestError> {
-    check_size(&about, bytes_max)?;
+    check_size(about.size, bytes_max)?;
+    // An omitted size arrives as 0, so accept 0 only if the hash is that of an empty file.
+    if about.size == 0 && digest(&SHA256, b"").as_ref() != about.hash {
+        return Err(bad_field("size: is 0 or missing, but sha256 is not the hash of an empty file".into()));
+    }
     let mime = normalize_type(&about.mime).ok_or_else(|| {
         bad_field(format!("type: not a media type such as image/png, of at most {MIME_BYTES_MAX} bytes"))
     })?;
@@ -37,16 +44,21 @@ pub fn is_described(about: &MediaAbout) -> bool {
     !about.name.is_empty() || about.mime != UNKNOWN_TYPE
 }
 
-fn check_size(about: &MediaAbout, bytes_max: u64) -> Result<(), RequestError> {
-    if about.size > bytes_max {
-        let why = format!("the file is too large: {} bytes, and the limit is {bytes_max}", about.size);
-        return Err(RequestError::new(Code::TooLong, why));
+/// Like [`validate`], for an encrypted file. The limit applies to its size before the encryption.
+pub fn validate_encrypted(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<MediaAbout, RequestError> {
+    let tag_bytes = about.size.div_ceil(CHUNK_BYTES + TAG_BYTES) * TAG_BYTES;
+    check_size(about.size.saturating_sub(tag_bytes), bytes_max)?;
+    let about = validate(about, types, u64::MAX)?;
+    if is_described(&about) {
+        let why = "the conversation is encrypted: upload the encrypted file, without a name or a type";
+        return Err(RequestError::new(Code::NotAllowed, why));
     }
-    // An omitted size arrives as 0, so accept 0 only if the hash is that of an empty file.
-    if about.size == 0 && digest(&SHA256, b"").as_ref() != about.hash {
-        return Err(bad_field("size: is 0 or missing, but sha256 is not the hash of an empty file".into()));
-    }
-    Ok(())
+    Ok(about)
+}
+
+fn check_size(bytes: u64, bytes_max: u64) -> Result<(), RequestError> {
+    let too_large = || format!("the file is too large: {bytes} bytes, and the limit is {bytes_max}");
+    (bytes <= bytes_max).then_some(()).ok_or_else(|| RequestError::new(Code::TooLong, too_large()))
 }
 
 /// Validates a MIME type and lowercases its type and subtype. Parameters stay as given, because their values can be
@@ -236,7 +248,7 @@ mod tests {
     #[test]
     fn only_an_empty_file_has_size_0() {
         let hash = digest(&SHA256, b"").as_ref().try_into().unwrap();
-        assert_eq!(check_size(&MediaAbout { hash, ..MediaAbout::default() }, 1), Ok(()));
-        assert_eq!(check_size(&MediaAbout::default(), 1).unwrap_err().code, Code::BadField);
+        assert!(validate(MediaAbout { hash, ..MediaAbout::default() }, &[], 1).is_ok());
+        assert_eq!(validate(MediaAbout::default(), &[], 1).unwrap_err().code, Code::BadField);
     }
 }

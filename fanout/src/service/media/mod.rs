@@ -95,16 +95,15 @@ impl Media {
     pub async fn create(&self, user: UserId, request: ClientMsgId, about: MediaAbout) -> Result<Upload, RequestError> {
         let policy = self.policy()?;
         check_request_id(request)?;
-        let about = metadata::validate(about, &policy.types, self.core.limits.media_bytes)?;
-        if about.conversation == ConversationId::default() {
+        let is_encrypted = if about.conversation == ConversationId::default() {
             avatar::check_avatars_enabled(&self.core, user).await?;
+            false
         } else {
             self.check_member(user, about.conversation).await?;
-            if metadata::is_described(&about) && self.core.is_encrypted(about.conversation).await? {
-                let why = "the conversation is encrypted: upload the encrypted file, without a name or a type";
-                return Err(RequestError::new(Code::NotAllowed, why));
-            }
-        }
+            self.core.is_encrypted(about.conversation).await?
+        };
+        let validate = if is_encrypted { metadata::validate_encrypted } else { metadata::validate };
+        let about = validate(about, &policy.types, self.core.limits.media_bytes)?;
         let (media, expires, limits) =
             (derive_media_id(user, request), self.signed_url_expiry(policy), &self.core.limits);
         self.core

@@ -32,6 +32,8 @@ export class Connection {
   readonly closed: Promise<SkeinError>;
   /** The server's frame limit. A larger request is refused here, because the server would close the connection. */
   frameBytesMax = 16 << 10;
+  /** The server's limit `text_bytes`. */
+  textBytesMax = Infinity;
   /** The capabilities that the server has confirmed in `hello`. */
   capabilities: string[] = [];
   onPush: (push: Push) => void = () => undefined;

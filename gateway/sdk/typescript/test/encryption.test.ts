@@ -45,6 +45,9 @@ test("messages, edits, threads and files open on a peer, and on a new device onc
     [["pilchard", ""]],
   );
   await assert.rejects(bob.call("conversation.draft", { conversation, text: "leak" }), { code: "not_allowed" });
+  const [content, tooLong] = [Buffer.alloc(16_385, "x"), { code: "too_long", message: /at most 16384 bytes/ }];
+  await assert.rejects(alice.send(conversation, { content }), tooLong);
+  await assert.rejects(alice.call("message.edit", { conversation, seqId, content }), tooLong);
 
   assert.equal((await bob.conversation(conversation))?.encryptedFrom, bob.encryption.encryptedFrom(conversation));
 

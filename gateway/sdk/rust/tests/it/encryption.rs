@@ -157,6 +157,42 @@ async fn a_reply_holds_no_copy_of_the_message_that_it_quotes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_limits_on_texts_and_files_apply_before_the_encryption() {
+    const FILE_BYTES: usize = 2 << 16;
+    let server =
+        Server::start_with(|config| (config.limits.text_bytes, config.limits.media_bytes) = (300, FILE_BYTES as u64))
+            .await;
+    let ((mut alice, _), (mut bob, _), chat) = encrypted_chat(&server).await;
+    let [longest, too_long] = [300, 301].map(|bytes| "x".repeat(bytes));
+    let seq = alice.say(chat, &longest).await;
+    assert_eq!(
+        code_of(alice.client.edit((chat, seq), too_long.clone().into(), Extras::default()).await),
+        Code::TooLong
+    );
+    for text in ["before", &too_long, "after"] {
+        alice.client.send_text(chat, text).await.unwrap();
+    }
+    for (bytes, caption) in [(FILE_BYTES + 1, "too large"), (FILE_BYTES, "largest")] {
+        let file = NewFile::new(server.write_file(caption, &vec![7; bytes]), "text/plain");
+        let message = file.message(chat, caption, alice.store.clock().unwrap());
+        alice.client.send_with_files(message, vec![file]).await.unwrap();
+    }
+
+    let contents = |store: &Store| {
+        let messages = store.messages(chat, Page::Newest, 10).unwrap().into_iter();
+        Vec::from_iter(messages.filter(|record| record.kind.is_countable()).map(|record| record.content))
+    };
+    bob.wait_until(|store| contents(store).len() == 4).await;
+    assert_eq!(contents(&bob.store), [&longest, "before", "after", "largest"].map(str::as_bytes));
+    let refusals = alice.store.queued(None).unwrap().into_iter().flat_map(|queued| queued.refusal);
+    let expected =
+        ["the message is too long: at most 300 bytes", "the file is too large: 131073 bytes, and the limit is 131072"];
+    assert_eq!(Vec::from_iter(refusals.map(|refusal| refusal.message)), expected);
+    drop((alice, bob));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_who_may_not_post_lists_the_readers_while_no_key_is_valid() {
     let server = Server::start().await;
     let ((alice, _), (bob, _)) = (enrolled(&server, "alice").await, enrolled(&server, "bob").await);

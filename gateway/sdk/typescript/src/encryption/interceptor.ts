@@ -7,7 +7,7 @@ import type { Connection } from "../connection.js";
 import * as proto from "../generated/client_pb.js";
 import type { Operation, Request } from "../operations.js";
 import { type Keys, refusal } from "./keys.js";
-import { Lanes } from "./lanes.js";
+import { Lanes, checkLength } from "./lanes.js";
 import type { Marks } from "./marks.js";
 import type { Opener, Source } from "./opener.js";
 
@@ -105,8 +105,10 @@ export class Interceptor {
   }
 
   async #edit(request: Request<"message.edit">): Promise<proto.EditReply> {
-    const edit = toBinary(proto.EditMessageSchema, create(proto.EditMessageSchema, request));
-    const seqId = await this.keys.use((keyring) => keyring.edit(this.keys.history, edit));
+    const edit = create(proto.EditMessageSchema, request);
+    checkLength(this.connection, edit.content);
+    const bytes = toBinary(proto.EditMessageSchema, edit);
+    const seqId = await this.keys.use((keyring) => keyring.edit(this.keys.history, bytes));
     return create(proto.EditReplySchema, { seqId });
   }
 

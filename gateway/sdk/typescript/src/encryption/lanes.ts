@@ -82,12 +82,15 @@ export class Lanes {
 
   /** Returns the answers to the first of these messages. */
   async #attempt(epoch: number, messages: proto.Outgoing[]): Promise<Outcome[]> {
-    const { conversation } = messages[0] as proto.Outgoing;
+    const { conversation, content } = messages[0] as proto.Outgoing;
     try {
       if (!(await this.isEncrypted(conversation))) return await this.#exchange(epoch, messages);
       // The keyring sends no quoted text, so the sender's own copy has none either.
       for (const { extras } of messages) if (extras?.replyTo) extras.replyTo.preview = "";
-      const sealed = await this.keys.use((keyring) => keyring.seal(this.keys.history, conversation, encode(messages)));
+      checkLength(this.connection, content);
+      const firstTooLong = messages.findIndex((message) => message.content.length > this.connection.textBytesMax);
+      const batch = encode(firstTooLong < 0 ? messages : messages.slice(0, firstTooLong));
+      const sealed = await this.keys.use((keyring) => keyring.seal(this.keys.history, conversation, batch));
       const envelopes = this.#fitting(fromBinary(proto.SendSchema, sealed).messages);
       const outcomes = await this.#exchange(epoch, envelopes);
       const stale = envelopes.filter((_, index) => isStale(outcomes[index]));
@@ -101,7 +104,8 @@ export class Lanes {
     } catch (cause) {
       const error = toSkeinError(cause, "disconnected");
       if (this.connection.isClosed) throw new SkeinError("disconnected", error.message, { cause });
-      return [{ error: toWireError(error.code === "too_long" ? tooLong(error) : error) }];
+      // The connection refuses an oversized frame without a number.
+      return [{ error: toWireError(error.code === "too_long" ? tooLong(error.message) : error) }];
     }
   }
 
@@ -122,12 +126,16 @@ export class Lanes {
   }
 }
 
+/** Applies the limit `text_bytes`, because the server cannot see an encrypted text's length. */
+export function checkLength({ textBytesMax }: Connection, content: Uint8Array): void {
+  if (content.length > textBytesMax) throw tooLong(`the message is too long: at most ${textBytesMax} bytes`);
+}
+
 function temporaryError(code: number, message: string): proto.Error {
   return create(proto.ErrorSchema, { code, message, retryAfterMs: 100n });
 }
 
-/** The connection refuses an oversized frame without a number. */
-function tooLong({ message }: SkeinError): SkeinError {
+function tooLong(message: string): SkeinError {
   return new SkeinError("too_long", message, { number: errorNumbers.too_long });
 }
 

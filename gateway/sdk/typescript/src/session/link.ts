@@ -203,6 +203,7 @@ export class Link {
     if (this.#stopReason) throw this.#stopReason;
     this.clock.adjust(hello.serverTimeMs);
     connection.frameBytesMax = hello.frameBytesMax;
+    connection.textBytesMax = hello.textBytesMax;
     connection.capabilities = hello.capabilities;
     connection.onPush = (push) => this.#handlePush(push);
     this.#established = connection;

@@ -89,7 +89,7 @@ impl SharedClientState {
     ) -> Result<SeqId, StoreError> {
         match () {
             () if self.is_encrypted(message.0) => {
-                self.edit_encrypted(message, (request, content, extras), replaces_extra).await
+                self.edit_encrypted(connection, message, (request, content, extras), replaces_extra).await
             }
             () if replaces_extra => Ok(connection.edit_replacing_extra(message, request, content, extras).await?),
             () => Ok(connection.edit(message, request, content, extras).await?),

@@ -12,7 +12,7 @@ use skein_model::{Code, Download, Extras, MediaAbout};
 use super::encrypted::Source;
 use super::{Client, SessionConnection, SharedClientState, StoreError, Worker};
 use crate::calls::SignalCipher;
-use crate::{Error, Outgoing, Record, Refusal, SendOutcome, ThreadRoots, TransferProgress};
+use crate::{Connection, Error, Outgoing, Record, Refusal, SendOutcome, ThreadRoots, TransferProgress};
 
 #[derive(Default)]
 pub(super) struct KeysState;
@@ -61,6 +61,7 @@ impl SharedClientState {
 
     pub(super) async fn edit_encrypted(
         &self,
+        _: &Connection,
         _: (ConversationId, SeqId),
         _: (ClientMsgId, Bytes, Extras),
         _: bool,

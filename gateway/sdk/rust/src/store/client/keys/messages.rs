@@ -10,7 +10,7 @@ use skein_protocol::thread::Threaded;
 use crate::convert::{conversation_id_to_wire, request_id_to_wire, user_ids_to_wire};
 use crate::store::client::encrypted::Source;
 use crate::store::client::{SessionConnection, SharedClientState, Store, StoreError, Update, Worker};
-use crate::{MessageChange, Outgoing, Record, SendOutcome, ThreadRoots};
+use crate::{Connection, Error, MessageChange, Outgoing, Record, Refusal, SendOutcome, ThreadRoots};
 
 /// The number of waiting messages that are opened and stored together.
 const WAITING_PAGE_MESSAGES: u32 = 256;
@@ -54,6 +54,9 @@ impl SharedClientState {
         link: &SessionConnection,
         messages: &[(Outgoing, SeqId)],
     ) -> Result<Vec<SendOutcome>, StoreError> {
+        let check = |(message, _): &(Outgoing, SeqId)| check_length(&link.connection, &message.content);
+        check(&messages[0])?;
+        let messages = &messages[..messages.iter().take_while(|message| check(message).is_ok()).count()];
         let (keyring, conversation) = (self.keyring().await?, messages[0].0.conversation);
         let payloads = Vec::from_iter(
             messages.iter().map(|(message, thread)| (message.client_msg_id, payload_of(message, *thread))),
@@ -75,10 +78,12 @@ impl SharedClientState {
 
     pub(in crate::store::client) async fn edit_encrypted(
         &self,
+        connection: &Connection,
         (conversation, seq): (ConversationId, SeqId),
         (request, content, extras): (ClientMsgId, Bytes, Extras),
         remove_extra: bool,
     ) -> Result<SeqId, StoreError> {
+        check_length(connection, &content)?;
         let (conversation, request_id) = (conversation_id_to_wire(conversation), request_id_to_wire(request));
         let edit =
             proto::EditMessage { conversation, seq_id: seq.0, request_id, content, extras: Some(extras), remove_extra };
@@ -191,4 +196,11 @@ fn apply(record: &mut Record, opened: Opened) {
         Some(MessageChange::Edited { kind: edited, .. }) => *edited = kind,
         _ => record.kind = kind,
     }
+}
+
+/// Applies the limit `text_bytes`, because the server cannot see an encrypted text's length.
+fn check_length(connection: &Connection, content: &[u8]) -> Result<(), Error> {
+    let most = connection.text_bytes_max();
+    let too_long = || Refusal::local(Code::TooLong, format!("the message is too long: at most {most} bytes")).into();
+    (content.len() <= most).then_some(()).ok_or_else(too_long)
 }
