@@ -49,6 +49,8 @@ test("messages, edits, threads and files open on a peer, and on a new device onc
   await assert.rejects(alice.send(conversation, { content }), tooLong);
   await assert.rejects(alice.call("message.edit", { conversation, seqId, content }), tooLong);
 
+  // The row of a new conversation is read after its first record has arrived.
+  await eventually(async () => (await bob.conversation(conversation)) !== undefined);
   assert.equal((await bob.conversation(conversation))?.encryptedFrom, bob.encryption.encryptedFrom(conversation));
 
   const signIn = () => login(node.url, { name: bob.user.name, password: PASSWORD });
