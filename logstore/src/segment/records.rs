@@ -408,8 +408,8 @@ impl ConversationRunReader<'_> {
     fn decode_client_msg_id(&mut self, time: TimeMs) -> Option<ClientMsgId> {
         let high = self.cursor.read_delta_from(time.0)?;
         let mut bytes = [0; 16];
-        let low =
-            self.block.message_id_bytes().get(self.record * UNCOMPRESSED_ID_BYTES..)?.get(..UNCOMPRESSED_ID_BYTES)?;
+        let (ids, _) = self.block.message_id_bytes().as_chunks::<UNCOMPRESSED_ID_BYTES>();
+        let low = ids.get(self.record)?;
         bytes[16 - UNCOMPRESSED_ID_BYTES..].copy_from_slice(low);
         self.record += 1;
         (high < 1 << 48).then(|| ClientMsgId(u128::from_be_bytes(bytes) | u128::from(high) << 80))
@@ -446,5 +446,27 @@ impl ConversationRunReader<'_> {
         let start = self.block.block.plain + self.cursor.at();
         self.cursor.take(len)?;
         Some((start, len))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_whose_first_record_is_beyond_the_message_ids_is_malformed() {
+        let is_readable = |first_record: u64| {
+            let mut bytes = vec![0; UNCOMPRESSED_ID_BYTES];
+            varint::put_varint(&mut bytes, 1_800_000_000_000);
+            // The base index and the conversation.
+            bytes.extend([0; 1 + 16]);
+            varint::put_varint(&mut bytes, first_record);
+            let sender = SENDER_SAME_AS_PREVIOUS << SENDER_CODE_BIT_SHIFT;
+            bytes.extend([1, 0, FLAG_ITEM | FLAG_IS_TEXT | FLAG_SERVER_ID_TIME_MATCHES | sender, 0, 0, 0, 0, 0]);
+            let block = Block { bytes: bytes.into(), plain: UNCOMPRESSED_ID_BYTES };
+            let block = RecordBlock::new(block, ShardId(0)).unwrap();
+            block.run(block.first_run_offset(), SeqId(0)).is_some_and(|mut run| run.next().is_ok())
+        };
+        assert_eq!([0, 1, u64::MAX / 2].map(is_readable), [true, false, false]);
     }
 }
