@@ -219,6 +219,11 @@ impl Group {
         has_recovered(&self.metrics()) && !self.has_lost_entries()
     }
 
+    /// Whether the last applied entry is of this term.
+    pub(crate) fn has_applied_entry_of(&self, term: u64) -> bool {
+        self.raft.metrics().borrow_watched().last_applied.as_ref().is_some_and(|id| *id.leader_id == term)
+    }
+
     /// Waits until a quorum confirms this node's leadership, and returns the Raft read index. Every write acknowledged
     /// so far is at or below that log index. Returns `None` if this node is not the leader, or has not led for long
     /// enough to know the index.

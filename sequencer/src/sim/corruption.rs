@@ -23,7 +23,7 @@ pub(crate) fn flip_random_bit(disk: &FaultyDisk) -> bool {
 }
 
 /// All segment and journal files, in a fixed order.
-fn data_file_paths(disk: &FaultyDisk) -> Vec<String> {
+pub(super) fn data_file_paths(disk: &FaultyDisk) -> Vec<String> {
     let handle = disk.handle();
     let within = |dir: &str| {
         let names = handle.list(dir).unwrap_or_default();

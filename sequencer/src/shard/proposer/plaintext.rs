@@ -4,6 +4,7 @@
 //! Invariants:
 //!
 //! - Such a command is proposed without its text. The state machine refuses it, but still recognizes a retried message.
+//! - The check sees every encryption that has been acknowledged, because a new leader first applies the earlier terms.
 //! - A conversation's row is read only if the shard's filter has it, and a file read never blocks the proposer.
 
 use std::sync::Arc;

@@ -36,6 +36,8 @@ use crate::{
 
 /// Interval for checking that this node is still the leader, while waiting for an entry to be appended.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval for checking whether a new leader has applied the entries of earlier terms.
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(1);
 /// How long a closed proposer waits for its in-flight entries. If no majority is reachable, those entries stay pending
 /// until Raft stops and refuses them.
 const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -60,6 +62,8 @@ pub(crate) struct ProposerTask {
     /// entries, or the hold before a split.
     refusal: Option<ProposalError>,
     closed: bool,
+    /// The latest term in which this node has led and applied all earlier entries.
+    caught_up_term: u64,
     handed_over: SubmittedEntries,
     /// Whether receipts get to share a message's entry if they wait. They do not if the next message waits for their reply.
     receipt_wait: Speculation<2>,
@@ -110,6 +114,7 @@ impl ProposerTask {
             held: HashMap::new(),
             refusal: None,
             closed: false,
+            caught_up_term: 0,
             handed_over: SubmittedEntries::default(),
             receipt_wait: Speculation::default(),
         }
@@ -139,6 +144,9 @@ impl ProposerTask {
                 if let Some((entry, term)) = self.build_entry() {
                     have_receipts_waited = false;
                     self.submit_entry(entry, term, turn).await;
+                } else if !self.pending.is_empty() {
+                    drop(turn);
+                    self.wait_to_catch_up().await;
                 }
             }
         }
@@ -275,6 +283,9 @@ impl ProposerTask {
             return None;
         }
         self.refusal = self.reason_to_refuse_clients();
+        if !self.has_caught_up(term) && self.refusal.is_none() {
+            return None;
+        }
         self.enter_term(term);
         self.plaintext.filter = self.core.read().0.own_row().encrypted.clone();
         let time = Timestamp::now(&self.core, &*self.clock);
@@ -290,6 +301,25 @@ impl ProposerTask {
             }
         }
         (!entry.is_empty()).then_some((entry, term))
+    }
+
+    /// Whether this leader's state has the entries of earlier terms. One of them may have encrypted a conversation, so
+    /// clients' commands wait for that.
+    fn has_caught_up(&mut self, term: u64) -> bool {
+        if self.caught_up_term != term && self.group.has_applied_entry_of(term) {
+            self.caught_up_term = term;
+        }
+        self.caught_up_term == term
+    }
+
+    /// Returns after a short time in any case, so that the commands can be refused if the shard makes no progress.
+    async fn wait_to_catch_up(&mut self) {
+        let caught_up = async {
+            while self.group.current_term_if_leader().is_some_and(|term| !self.has_caught_up(term)) {
+                runtime::sleep(CATCH_UP_CHECK_INTERVAL).await;
+            }
+        };
+        runtime::within(LEADER_CHECK_INTERVAL, caught_up).await;
     }
 
     /// When a new Raft term begins, clears the state that keeps each connection's messages in order. Also requeues the

@@ -12,6 +12,7 @@ mod obstacles;
 mod outages;
 mod placement;
 mod placement_rules;
+mod plaintext;
 mod replica_changes;
 mod retries;
 mod shutdown;
