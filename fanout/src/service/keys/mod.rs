@@ -121,9 +121,9 @@ impl Keys {
 }
 
 impl ServiceContext {
-    /// Whether a conversation is encrypted, as far as this replica knows.
+    /// Whether a conversation is encrypted. The read is linearizable, or a lagging replica would let plaintext through.
     pub(super) async fn is_encrypted(&self, conversation: ConversationId) -> Result<bool, RequestError> {
-        Ok(self.shard_of(conversation).look(|state| state.is_encrypted(conversation)).await?)
+        Ok(self.shard_of(conversation).read_linearizable(|state| state.is_encrypted(conversation)).await?)
     }
 
     /// Fails with `refusal` unless the conversation is encrypted. A stale replica does not cause the failure.
@@ -137,9 +137,14 @@ impl ServiceContext {
         self.check_state_with_fresh_retry(self.shard_of(conversation), check).await
     }
 
-    /// Refuses a text for an encrypted conversation, before a hook or the log gets it.
-    pub(super) async fn check_not_plaintext(&self, message: &Outgoing) -> Result<(), RequestError> {
-        if message.kind.plain() != RecordKind::ENCRYPTED && self.is_encrypted(message.conversation).await? {
+    /// Refuses an edit's text for an encrypted conversation, before a hook or the log gets it. The caller has read the
+    /// edited message linearizably.
+    pub(super) async fn check_not_plaintext(
+        &self,
+        Outgoing { conversation, kind, .. }: &Outgoing,
+    ) -> Result<(), RequestError> {
+        let is_encrypted = |state: &StateView<'_>| state.is_encrypted(*conversation);
+        if kind.plain() != RecordKind::ENCRYPTED && self.shard_of(*conversation).look(is_encrypted).await? {
             return Err(Refusal::Encrypted.into());
         }
         Ok(())

@@ -58,10 +58,6 @@ impl<'a> BucketOwner<'a> {
         self.handle().level()
     }
 
-    pub fn is_current(self) -> bool {
-        self.handle().is_current()
-    }
-
     pub fn now(self) -> TimeMs {
         self.handle().now()
     }

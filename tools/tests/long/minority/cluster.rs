@@ -31,10 +31,15 @@ impl Cluster {
 
     /// With `has_other_cores`, the gateway may use any of the nodes.
     pub async fn start_with(has_other_cores: bool) -> Cluster {
+        Cluster::start_with_args(has_other_cores, Vec::new()).await
+    }
+
+    pub async fn start_with_args(has_other_cores: bool, server_args: Vec<String>) -> Cluster {
         let (is_cut, watched) = watch::channel(false);
-        let builder = TestCluster::builder().shards(4).proxied_peers(move |from, to, address| {
-            if from == 3 || to == 3 { start_proxy(address, watched.clone()) } else { address }
-        });
+        let builder =
+            TestCluster::builder().shards(4).server_args(server_args).proxied_peers(move |from, to, address| {
+                if from == 3 || to == 3 { start_proxy(address, watched.clone()) } else { address }
+            });
         let mut servers = builder.cores(if has_other_cores { |_| true } else { |node| node == 3 }).start();
         let mut nodes = Vec::new();
         for machine in servers.machines.values() {

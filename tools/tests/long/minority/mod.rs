@@ -4,6 +4,7 @@
 mod cluster;
 mod cut_off;
 mod own_writes;
+mod plaintext;
 
 use std::collections::BTreeMap;
 

@@ -80,7 +80,7 @@ pub(super) async fn await_and_apply_verdicts(mut request: SendRequest) -> SendRe
     judged.0.await.apply_to(request)
 }
 
-/// Whether the memory of a replica that is in touch with its leader shows that the hook may see a message.
+/// Whether this node can tell without a read that the hook may see a message. Only a sole replica cannot lag.
 fn is_known_to_be_visible(core: &ServiceContext, Outgoing { conversation, kind, .. }: &Outgoing) -> bool {
     let is_plain = |state: &StateView<'_>| {
         !state.own_row().encrypted.may_contain(*conversation) || !state.is_encrypted(*conversation)
@@ -88,7 +88,7 @@ fn is_known_to_be_visible(core: &ServiceContext, Outgoing { conversation, kind, 
     let none_is_encrypted = || core.sequencer.level() < Level::ELEVENTH;
     let shard = core.shard_of(*conversation);
     kind.plain() == RecordKind::ENCRYPTED
-        || shard.look_in_memory(is_plain).filter(|_| shard.is_current()).unwrap_or_else(none_is_encrypted)
+        || shard.look_in_memory(is_plain).filter(|_| !shard.handle().is_replicated()).unwrap_or_else(none_is_encrypted)
 }
 
 /// Reads the conversations of the messages that have plaintext, and leaves out those for an encrypted one.
@@ -98,7 +98,7 @@ async fn ask_unless_encrypted(core: Arc<ServiceContext>, mut asked: Vec<Asked>) 
     let mut conversations = Vec::from_iter(plaintexts.map(|message| message.conversation));
     conversations.sort_unstable();
     conversations.dedup();
-    let are_encrypted = run_concurrently(conversations.iter().map(|id| is_encrypted(&core, *id)).collect()).await;
+    let are_encrypted = run_concurrently(conversations.iter().map(|id| core.is_encrypted(*id)).collect()).await;
     let mut verdicts = Verdicts::default();
     asked.retain(|(position, Question { message, .. })| {
         match conversations.binary_search(&message.conversation).map(|at| &are_encrypted[at]) {
@@ -114,14 +114,6 @@ async fn ask_unless_encrypted(core: Arc<ServiceContext>, mut asked: Vec<Asked>) 
         Some(before) => ask(before, asked, verdicts).await,
         None => verdicts,
     }
-}
-
-async fn is_encrypted(core: &ServiceContext, conversation: ConversationId) -> Result<bool, RequestError> {
-    let shard = core.shard_of(conversation);
-    if !shard.is_current() {
-        shard.read_barrier().await?;
-    }
-    core.is_encrypted(conversation).await
 }
 
 /// Submits the messages at once. The future adds the hook's answers to `verdicts`.
