@@ -7,6 +7,8 @@ mod authorization;
 mod credential;
 mod device_id;
 mod error;
+#[doc(hidden)]
+pub mod file;
 mod header;
 mod message;
 #[doc(hidden)]

@@ -18,9 +18,6 @@ const MIME_BYTES_MAX: usize = FIXED_LIMITS.media_type_bytes;
 const NAME_CHARS_MAX: usize = FIXED_LIMITS.media_name_bytes / 4;
 /// The MIME type used when an upload declares none. Browsers report no type for an unknown file extension.
 const UNKNOWN_TYPE: &str = "application/octet-stream";
-/// An encrypted file has a tag after each chunk; see `docs/protocol/encryption.md`.
-const CHUNK_BYTES: u64 = 65_536;
-const TAG_BYTES: u64 = 16;
 
 /// Checks an upload's metadata against the allowed `types` and the size limit, and normalizes its type.
 pub fn validate(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<MediaAbout, RequestError> {
@@ -46,8 +43,7 @@ pub fn is_described(about: &MediaAbout) -> bool {
 
 /// Like [`validate`], for an encrypted file. The limit applies to its size before the encryption.
 pub fn validate_encrypted(about: MediaAbout, types: &[String], bytes_max: u64) -> Result<MediaAbout, RequestError> {
-    let tag_bytes = about.size.div_ceil(CHUNK_BYTES + TAG_BYTES) * TAG_BYTES;
-    check_size(about.size.saturating_sub(tag_bytes), bytes_max)?;
+    check_size(skein_key_formats::file::plaintext_bytes(about.size), bytes_max)?;
     let about = validate(about, types, u64::MAX)?;
     if is_described(&about) {
         let why = "the conversation is encrypted: upload the encrypted file, without a name or a type";

@@ -47,7 +47,7 @@ impl Key {
         message.verify(origin).map(|()| message)
     }
 
-    fn encrypt(&self, plain: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn encrypt(&self, plain: Vec<u8>) -> Vec<u8> {
         let associated = [&[VERSION][..], &self.id().0].concat();
         let nonce: [u8; 12] = *derive(&*self.secret, "nonce", &plain).first_chunk().expect("a secret has 32 bytes");
         let sealed = self.cipher().encrypt(&nonce.into(), Payload { msg: &plain, aad: &associated });
@@ -68,32 +68,5 @@ impl Key {
 
     fn check_conversation(&self, origin: Origin) -> Result<(), Error> {
         require(origin.conversation == self.header.conversation, "a key is used only in its own conversation")
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use skein_ids::{ClientMsgId, ConversationId, UserId};
-
-    use super::*;
-    use crate::{KeyLog, RecoveryKey, Roster};
-
-    #[test]
-    fn a_member_who_has_the_key_cannot_write_as_another() {
-        let [ann, ben] = [1, 2].map(|user| RecoveryKey::generate().enroll(UserId(user), 1).unwrap());
-        let mut roster = Roster::new(vec![ann.id(), ben.id()], None, false);
-        [&ann, &ben].iter().for_each(|device| roster.add_package(device.id(), &device.package().unwrap()));
-        let origin = Origin::new(ConversationId::group(1), UserId(1), ClientMsgId(1));
-        let mut log = KeyLog::new(origin.conversation);
-        let entry = log.propose(&ben, &roster).unwrap();
-        let key = log.apply(&ben, &entry).unwrap();
-
-        let signature = SignedMessage::sign(&ben.signer.0, origin, key.id(), 0, b"forged");
-        let forge = |named: &Device| key.encrypt([&named.id().0[..], &signature, &[0; 8], b"forged"].concat());
-        assert_eq!(key.open(origin, &forge(&ann)), Err(Error::BadSignature("message")));
-        assert_eq!(key.open(origin, &forge(&ben)), Err(Error::BrokenRule("a message is from a device of its sender")));
-        for length in 0..100 {
-            assert!(key.open(origin, &key.encrypt(ann.id().0.into_iter().cycle().take(length).collect())).is_err());
-        }
     }
 }

@@ -8,13 +8,11 @@ use aead_stream::{NewStream, StreamBE32, StreamPrimitive};
 use aes_gcm::{Aes256Gcm, KeyInit};
 use sha2::{Digest, Sha256};
 use skein_ids::ClientMsgId;
+use skein_key_formats::file::{CHUNK_BYTES, TAG_BYTES};
 use skein_key_formats::primitives::Fields;
 
 use crate::secret::{Secret, derive};
 use crate::{Device, Error};
-
-const CHUNK_BYTES: usize = 65_536;
-const TAG_BYTES: usize = 16;
 
 /// The key of a file and the hash of its ciphertext, which a message's payload carries.
 #[derive(Clone)]

@@ -26,12 +26,12 @@
 //! # Ok::<(), skein_keys::Error>(())
 //! ```
 
-#![cfg_attr(test, allow(clippy::unwrap_used))]
-
 mod device;
 mod entry;
 mod envelope;
 mod file;
+#[doc(hidden)]
+pub mod forge;
 mod group;
 mod key;
 mod key_log;

@@ -58,7 +58,7 @@ pub(crate) fn build(device: &Device, storage: &MemoryStorage) -> Result<KeyPacka
     build_with(device, storage, [device.key_material("init"), device.key_material("leaf")], lifetime())
 }
 
-fn build_with(
+pub(crate) fn build_with(
     device: &Device,
     storage: &MemoryStorage,
     [init, leaf]: [Secret; 2],
@@ -95,7 +95,7 @@ pub(crate) fn check_leaf(leaf: &LeafNode, credential: &Credential) -> Result<(),
 }
 
 /// Returns the bytes of an X25519 key. HPKE cannot encrypt to one of small order, and MLS does not check that.
-fn public_key(key: &impl Serialize) -> Result<[u8; 32], Error> {
+pub(crate) fn public_key(key: &impl Serialize) -> Result<[u8; 32], Error> {
     const EIGHT: [bool; 4] = [true, false, false, false];
     let with_length = key.tls_serialize_detached().map_err(Error::mls)?;
     let bytes = <[u8; 32]>::try_from(&with_length[1..]).map_err(|_| Error::Malformed("public key"))?;
@@ -139,53 +139,5 @@ impl OpenMlsProvider for GivenKeys<'_> {
 
     fn rand(&self) -> &Self {
         self
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use skein_ids::{ConversationId, UserId};
-
-    use super::*;
-    use crate::{KeyLog, RecoveryKey, Roster};
-
-    fn device(user: u64) -> Device {
-        RecoveryKey::generate().enroll(UserId(user), 1).unwrap()
-    }
-
-    fn package_with(device: &Device, keys_of: &Device, lifetime: Lifetime) -> Vec<u8> {
-        let keys = [keys_of.key_material("init"), keys_of.key_material("leaf")];
-        let bundle = build_with(device, &MemoryStorage::default(), keys, lifetime).unwrap();
-        bundle.key_package().tls_serialize_detached().unwrap()
-    }
-
-    #[test]
-    fn a_package_that_expires_or_copies_a_key_is_left_out_and_blocks_nobody() {
-        let [ann, ben, copier, expiring] = [1, 2, 3, 4].map(device);
-        let mut roster = Roster::new(vec![ann.id(), ben.id(), copier.id(), expiring.id()], None, false);
-        roster.add_package(ann.id(), &ann.package().unwrap());
-        roster.add_package(ben.id(), &ben.package().unwrap());
-        roster.add_package(copier.id(), &package_with(&copier, &ben, lifetime()));
-        roster.add_package(expiring.id(), &package_with(&expiring, &expiring, Lifetime::new(3600)));
-
-        let entry = KeyLog::new(ConversationId::group(1)).propose(&ann, &roster).unwrap();
-        let key = KeyLog::new(ConversationId::group(1)).apply(&ben, &entry).unwrap();
-        assert_eq!((key.devices().count(), key.covers(&roster)), (2, Ok(true)));
-        assert_eq!(
-            Vec::from_iter(roster.unusable().unwrap().into_iter().map(|(id, _)| id)),
-            [copier.id(), expiring.id()]
-        );
-    }
-
-    #[test]
-    fn keys_of_small_order_are_refused_on_the_curve_and_on_its_twist() {
-        let with_first = |byte: u8| std::array::from_fn::<u8, 32, _>(|index| if index == 0 { byte } else { 0 });
-        let mut minus_one = [0xff; 32];
-        (minus_one[0], minus_one[31]) = (0xec, 0x7f);
-        let is_accepted = |key: [u8; 32]| public_key(&openmls::prelude::InitKey::from(key.to_vec())).is_ok();
-        assert_eq!(
-            [with_first(0), with_first(1), minus_one, with_first(9)].map(is_accepted),
-            [false, false, false, true]
-        );
     }
 }

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod damage;
+mod dishonest_member;
 mod dishonest_server;
 mod files;
 mod large_group;
