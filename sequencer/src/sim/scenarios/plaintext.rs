@@ -16,19 +16,25 @@ use crate::sim::{PrintSeedOnPanic, seeds};
 use crate::{ChangeKeys, Command, KeysChange, Level, Outcome, Refusal, Send, Sequencer};
 
 const OWNER: UserId = UserId(1);
+/// Long enough for the leaders of a new cluster to settle.
+const SETTLING_TIME: Duration = Duration::from_secs(20);
 
 async fn lose_the_leader_that_encrypted() {
     let mut cluster = Cluster::start(3);
     make_groups(&cluster.open).await;
     let conversation = ConversationId::group(1);
     let shard = |node: &Sequencer| node.handle_of(conversation).clone();
-    execute_with_retries(&cluster.open, shard, Command::Level(Level::NEWEST)).await;
+    for level in Level::FIRST.steps_to(Level::NEWEST) {
+        assert_eq!(execute_with_retries(&cluster.open, shard, Command::Level(level)).await, Outcome::Done);
+    }
+    Simulation::sleep(SETTLING_TIME).await;
     let (leader_id, leader) = wait_for_leader(&cluster, conversation).await;
     assert!(matches!(send(&leader, conversation, "marzipan").await, Outcome::Sent(_)));
 
     let (request, change) = (client_msg_id_at(leader.clock().now(), 0), KeysChange::Encrypt { authorization: None });
     let encrypt = Command::ChangeKeys(Box::new(ChangeKeys { conversation, author: OWNER, request, change }));
-    assert!(matches!(shard(&leader).execute(encrypt).await, Ok(Outcome::Sent(_))));
+    let encrypted = shard(&leader).execute(encrypt).await;
+    assert!(matches!(encrypted, Ok(Outcome::Sent(_))), "{encrypted:?}");
     // The followers have yet to hear that the entry is committed.
     cluster.power_off(leader_id);
 
