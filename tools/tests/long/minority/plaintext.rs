@@ -33,7 +33,7 @@ async fn a_lagging_replica_passes_on_no_plaintext_and_admits_no_member_without_k
 
     // The first group to be encrypted has needed no election, so the replica still believes that it is current.
     cluster.cut_off(true);
-    let encrypt = |id| ann.call_until_ok(Operation::EncryptConversation, json!({"conversation": id})).boxed();
+    let encrypt = |id| ann.call_until_ok(Operation::EncryptConversation, json!({"conversation": id})).boxed_local();
     let group = &groups[select_all(groups.iter().map(encrypt)).await.1];
     let hash = format!("{}=", "A".repeat(43));
     let requests = [
