@@ -221,7 +221,7 @@ impl Group {
 
     /// Whether the last applied entry is of this term.
     pub(crate) fn has_applied_entry_of(&self, term: u64) -> bool {
-        self.raft.metrics().borrow_watched().last_applied.as_ref().is_some_and(|id| *id.leader_id == term)
+        last_applied_term(&self.raft.metrics().borrow_watched()) == Some(term)
     }
 
     /// Waits until a quorum confirms this node's leadership, and returns the Raft read index. Every write acknowledged
@@ -497,8 +497,11 @@ fn nodes_of(ids: impl Iterator<Item = u64>) -> SmallVec<[NodeId; 5]> {
 }
 
 fn has_recovered(metrics: &RaftMetrics<TypeConfig>) -> bool {
-    let applied_in = metrics.last_applied.as_ref().map(|id| *id.leader_id);
-    metrics.current_leader.is_some() && applied_in == Some(metrics.current_term)
+    metrics.current_leader.is_some() && last_applied_term(metrics) == Some(metrics.current_term)
+}
+
+fn last_applied_term(metrics: &RaftMetrics<TypeConfig>) -> Option<u64> {
+    metrics.last_applied.as_ref().map(|id| *id.leader_id)
 }
 
 /// The openraft leader id for a term. A write that carries it is rejected if the term has changed.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use logstore::RecordKind;
 use logstore::id::{ConnectionId, ConversationId, NodeId, UserId};
 
+use super::takeover::SETTLING_TIME;
 use crate::runtime::Simulation;
 use crate::sim::clients::{client_msg_id_at, execute_with_retries, make_groups};
 use crate::sim::cluster::Cluster;
@@ -16,8 +17,6 @@ use crate::sim::{PrintSeedOnPanic, seeds};
 use crate::{ChangeKeys, Command, KeysChange, Level, Outcome, Refusal, Send, Sequencer};
 
 const OWNER: UserId = UserId(1);
-/// Long enough for the leaders of a new cluster to settle.
-const SETTLING_TIME: Duration = Duration::from_secs(20);
 
 async fn lose_the_leader_that_encrypted() {
     let mut cluster = Cluster::start(3);

@@ -11,7 +11,7 @@ use crate::sim::cluster::Cluster;
 use crate::sim::{PrintSeedOnPanic, seeds};
 
 /// Long enough for the leaders of a new cluster to settle.
-const SETTLING_TIME: Duration = Duration::from_secs(20);
+pub(super) const SETTLING_TIME: Duration = Duration::from_secs(20);
 /// Counted from a heartbeat, the partition covers the leader's next tick but not the one after it.
 const PARTITION_TIME: Duration = Duration::from_millis(300);
 /// Ends before the lease of that heartbeat does.

@@ -87,8 +87,8 @@ fn is_known_to_be_visible(core: &ServiceContext, Outgoing { conversation, kind, 
     };
     let none_is_encrypted = || core.sequencer.level() < Level::ELEVENTH;
     let shard = core.shard_of(*conversation);
-    kind.plain() == RecordKind::ENCRYPTED
-        || shard.look_in_memory(is_plain).filter(|_| !shard.handle().is_replicated()).unwrap_or_else(none_is_encrypted)
+    let in_sole_replica = || if shard.handle().is_replicated() { None } else { shard.look_in_memory(is_plain) };
+    kind.plain() == RecordKind::ENCRYPTED || in_sole_replica().unwrap_or_else(none_is_encrypted)
 }
 
 /// Reads the conversations of the messages that have plaintext, and leaves out those for an encrypted one.

@@ -125,12 +125,13 @@ impl ProposerTask {
                 self.wait_for_message(left).await;
             } else {
                 let turn = self.wait_for_turn().await;
-                if let Some((entry, term)) = self.build_entry() {
-                    have_receipts_waited = false;
-                    self.submit_entry(entry, term, turn).await;
-                } else if !self.pending.is_empty() {
+                let Some(term) = self.check_can_propose() else { continue };
+                if !self.has_caught_up(term) && self.refusal.is_none() {
                     drop(turn);
                     self.wait_to_catch_up().await;
+                } else if let Some(entry) = self.build_entry(term) {
+                    have_receipts_waited = false;
+                    self.submit_entry(entry, term, turn).await;
                 }
             }
         }
@@ -243,8 +244,8 @@ impl ProposerTask {
         }
     }
 
-    /// Builds one log entry from the pending commands. Returns `None` if no command is to be written to the log now.
-    fn build_entry(&mut self) -> Option<(EntryInProgress, u64)> {
+    /// Returns this leader's term, and updates `refusal`. If the shard can take no entry, refuses all commands instead.
+    fn check_can_propose(&mut self) -> Option<u64> {
         if self.core.is_retired() {
             self.refuse_all(ProposalError::Retired);
             return None;
@@ -267,9 +268,11 @@ impl ProposerTask {
             return None;
         }
         self.refusal = self.reason_to_refuse_clients();
-        if !self.has_caught_up(term) && self.refusal.is_none() {
-            return None;
-        }
+        Some(term)
+    }
+
+    /// Builds one log entry from the pending commands. Returns `None` if no command is to be written to the log now.
+    fn build_entry(&mut self, term: u64) -> Option<EntryInProgress> {
         self.enter_term(term);
         self.plaintext.filter = self.core.read().0.own_row().encrypted.clone();
         let time = Timestamp::now(&self.core, &*self.clock);
@@ -284,7 +287,7 @@ impl ProposerTask {
                 break;
             }
         }
-        (!entry.is_empty()).then_some((entry, term))
+        (!entry.is_empty()).then_some(entry)
     }
 
     /// Whether this leader's state has the entries of earlier terms. One of them may have encrypted a conversation, so
