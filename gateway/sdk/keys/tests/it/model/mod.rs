@@ -33,8 +33,8 @@ fn every_device_reads_exactly_its_users_messages() {
 fn the_model_fails_without_the_rules_for_watchers_races_and_restores() {
     for (rule, seed, fault) in [
         (Rule::NotifyWatchers, 0, "can read"),
-        (Rule::CheckCountOfChanges, 26, "can read"),
-        (Rule::RestartAfterRestore, 86, "cannot read"),
+        (Rule::CheckCountOfChanges, 40, "can read"),
+        (Rule::RestartAfterRestore, 102, "cannot read"),
     ] {
         // A change of the model moves the failure to another seed.
         let found = (seed..seed + 400).step_by(2).find_map(|seed| World::run(seed, Some(rule)).err());
