@@ -15,7 +15,7 @@ use skein_protocol::proto;
 use super::requests::id_bytes;
 use super::rows::{self, IdRow, id_of};
 use super::{ATTEMPTS_MAX, Failure, Host, Keyring, busy, refusal};
-use crate::{Device, Key, KeyId, Origin};
+use crate::{Device, Error, Key, KeyId, Origin};
 
 /// A message as the server gets it, with the kind [`RecordKind::ENCRYPTED`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -244,8 +244,21 @@ fn seal(
         extras.reply_to = extras.reply_to.take().map(without_text);
     }
     let Extras { mentions, mentions_all, reply_to, media, .. } = payload.extras.clone().unwrap_or_default();
-    let content = key.seal(device, origin, revision, &payload.encode_to_vec())?.into();
+    let content = seal_bytes(key, device, (origin, revision), &payload.encode_to_vec())?.into();
     Ok(Sealed { content, extras: Extras { mentions, mentions_all, reply_to, media, ..Extras::default() } })
+}
+
+/// The key and the device are read separately. If an enrolment has replaced the device in between, the step is repeated.
+pub(super) fn seal_bytes(
+    key: &Key,
+    device: &Device,
+    (origin, revision): (Origin, u64),
+    bytes: &[u8],
+) -> Result<Vec<u8>, Failure> {
+    match key.seal(device, origin, revision, bytes) {
+        Err(Error::NotIncluded) => Err(Failure::Conflict),
+        sealed => Ok(sealed?),
+    }
 }
 
 /// The server could not remove a quoted text from an envelope when its message is recalled, erased or expires.

@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use skein_ids::{ClientMsgId, ConversationId, ConversationName, SeqId, TimeMs, UserId};
 use skein_model::Code;
 
+use super::sealing::seal_bytes;
 use super::{Failure, Host, Keyring, refusal, rows};
 use crate::{Credential, Key, KeyId, Origin};
 
@@ -22,14 +23,16 @@ impl<H: Host> Keyring<H> {
         data: &str,
     ) -> Result<String, Failure> {
         let _turn = self.take_turn(conversation).await;
-        // The server checks no signal's key, so each call begins with one that is valid.
-        let key = if number == 1 {
-            self.choose_key(conversation).await?
-        } else {
-            self.sending_key(conversation, history).await?
-        };
         let origin = Origin::new(conversation, self.user, ClientMsgId(seq.0.into()));
-        Ok(BASE64.encode(key.seal(&self.device().await?, origin, number.into(), data.as_bytes())?))
+        without_conflict!(async {
+            // The server checks no signal's key, so each call begins with one that is valid.
+            let key = if number == 1 {
+                self.choose_key(conversation).await?
+            } else {
+                self.sending_key(conversation, history).await?
+            };
+            Ok(BASE64.encode(seal_bytes(&key, &self.device().await?, (origin, number.into()), data.as_bytes())?))
+        })
     }
 
     /// Returns the plaintext of a signal's `data`. After a failure, drop the signal: its sender repeats it.

@@ -151,6 +151,31 @@ async fn a_server_that_says_that_encryption_is_off_gets_no_plaintext() {
     server.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_is_sent_although_the_device_is_replaced_while_it_chooses_a_key() {
+    let server = Server::start().await;
+    enrolled(&server, "alice").await.0.stop().await;
+    let (has_enrolled, has_failed) = (AtomicBool::new(false), AtomicBool::new(false));
+    let fail_after_enrolment = move |frame: &mut Frame| {
+        has_enrolled.fetch_or(frame.header.operation == Operation::EnrollDevice.number(), Ordering::SeqCst);
+        let confirms =
+            frame.header.operation == Operation::GetAccountKeys.number() && has_enrolled.load(Ordering::SeqCst);
+        if confirms && !has_failed.swap(true, Ordering::SeqCst) {
+            frame.body = vec![0xff].into();
+        }
+    };
+    let liar = Liar::start(&server, fail_after_enrolment).await;
+    let mut alice = server.start_device_through(&liar.address, "alice", "alice").await;
+    let group = server.connect("alice").await.create_group("notes", &[], new_id()).await.unwrap().conversation;
+    alice.client.keys().encrypt(group).await.unwrap();
+
+    // The roster has only the new device, so choosing a key completes its enrolment.
+    assert!(alice.client.keys().replace_identity(&RecoveryKey::generate(), "alice-demo").await.is_err());
+    alice.say(group, "from the new device").await;
+    alice.stop().await;
+    server.stop().await;
+}
+
 struct Liar {
     address: String,
     /// The bodies of all requests.
