@@ -1,12 +1,15 @@
 //! The task that gives the tracker its pushes and the time, and makes its requests.
+//!
+//! Invariant: requests go on while a push is opened. Sealing a signal holds the conversation's turn, which opening one needs.
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::stream::FuturesUnordered;
+use futures::stream::{self, FuturesUnordered};
 use tokio::time::sleep;
 
 use super::Shared;
@@ -31,7 +34,10 @@ async fn follow_connections(shared: &Shared) -> Result<Infallible, Error> {
 }
 
 async fn run_on_connection(shared: &Shared, connection: &Connection) {
-    let (mut pushes, mut in_flight) = (connection.call_pushes(), FuturesUnordered::new());
+    let pushes = stream::unfold(connection.call_pushes(), |mut pushes| async move {
+        Some((open(shared, pushes.next().await?).await, pushes))
+    });
+    let (mut pushes, mut in_flight) = (pin!(pushes), FuturesUnordered::new());
     shared.change(|tracker, _| tracker.connected(connection.history_id()));
     loop {
         let changed = shared.changed.notified();
@@ -44,10 +50,7 @@ async fn run_on_connection(shared: &Shared, connection: &Connection) {
         };
         tokio::select! {
             push = pushes.next() => match push {
-                Some(push) => {
-                    let push = open(shared, push).await;
-                    shared.change(|tracker, now_ms| tracker.pushed(push, now_ms));
-                }
+                Some(push) => shared.change(|tracker, now_ms| tracker.pushed(push, now_ms)),
                 None => return,
             },
             Some((id, outcome)) = in_flight.next() => {

@@ -99,13 +99,21 @@ async fn a_woken_device_declines_crossing_calls_become_one_and_an_older_store_le
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_longest_signal_fits_in_its_envelope() {
+async fn encrypted_signals_cross_each_other_and_the_longest_fits_in_its_envelope() {
     let server = Server::start().await;
     let ((alice, _), (bob, _), chat) = encrypted_chat(&server).await;
     let (caller, callee) = (alice.client.open_calls(), bob.client.open_calls());
     let id = caller.start(chat, false).await.unwrap().id;
     wait_for_state(&callee, CallState::Ringing).await;
     callee.answer(id).await.unwrap();
+
+    let candidates = Vec::from_iter((0..16).map(|number| format!("candidate {number}")));
+    for data in &candidates {
+        [&caller, &callee].into_iter().for_each(|device| device.signal(id, data).unwrap());
+    }
+    for device in [&caller, &callee] {
+        assert_eq!(take_signals(device, id, candidates.len()).await, candidates);
+    }
 
     let longest = "x".repeat(skein_model::FIXED_LIMITS.call_signal_bytes);
     caller.signal(id, &longest).unwrap();
