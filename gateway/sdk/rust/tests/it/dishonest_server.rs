@@ -155,25 +155,49 @@ async fn a_server_that_says_that_encryption_is_off_gets_no_plaintext() {
 async fn a_message_is_sent_although_the_device_is_replaced_while_it_chooses_a_key() {
     let server = Server::start().await;
     enrolled(&server, "alice").await.0.stop().await;
-    let (has_enrolled, has_failed) = (AtomicBool::new(false), AtomicBool::new(false));
-    let fail_after_enrolment = move |frame: &mut Frame| {
-        has_enrolled.fetch_or(frame.header.operation == Operation::EnrollDevice.number(), Ordering::SeqCst);
-        let confirms =
-            frame.header.operation == Operation::GetAccountKeys.number() && has_enrolled.load(Ordering::SeqCst);
-        if confirms && !has_failed.swap(true, Ordering::SeqCst) {
-            frame.body = vec![0xff].into();
-        }
-    };
-    let liar = Liar::start(&server, fail_after_enrolment).await;
+    let (liar, is_mended) = start_failing_after_enrolment(&server).await;
     let mut alice = server.start_device_through(&liar.address, "alice", "alice").await;
     let group = server.connect("alice").await.create_group("notes", &[], new_id()).await.unwrap().conversation;
     alice.client.keys().encrypt(group).await.unwrap();
 
     // The roster has only the new device, so choosing a key completes its enrolment.
     assert!(alice.client.keys().replace_identity(&RecoveryKey::generate(), "alice-demo").await.is_err());
+    is_mended.store(true, Ordering::SeqCst);
     alice.say(group, "from the new device").await;
     alice.stop().await;
     server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn history_opens_when_a_refresh_completes_an_interrupted_enrolment() {
+    let server = Server::start().await;
+    let ((mut alice, _), (bob, key), chat) = encrypted_chat(&server).await;
+    alice.say(chat, "earlier").await;
+    let (liar, is_mended) = start_failing_after_enrolment(&server).await;
+    let mut tablet = server.start_device_through(&liar.address, "bob", "tablet").await;
+    tablet.client.load_older(chat, 100).await.unwrap();
+
+    assert!(tablet.client.keys().enroll(&key).await.is_err());
+    is_mended.store(true, Ordering::SeqCst);
+    tablet.client.keys().refresh().await.unwrap();
+    tablet.wait_for_texts(chat, &["earlier"]).await;
+    drop((alice, bob, tablet));
+    server.stop().await;
+}
+
+/// Damages the replies that would confirm an enrolment, until the returned flag is set.
+async fn start_failing_after_enrolment(server: &Server) -> (Liar, Arc<AtomicBool>) {
+    let (has_enrolled, is_mended) = (AtomicBool::new(false), Arc::new(AtomicBool::new(false)));
+    let flag = is_mended.clone();
+    let lie = move |frame: &mut Frame| {
+        has_enrolled.fetch_or(frame.header.operation == Operation::EnrollDevice.number(), Ordering::SeqCst);
+        let confirms =
+            frame.header.operation == Operation::GetAccountKeys.number() && has_enrolled.load(Ordering::SeqCst);
+        if confirms && !is_mended.load(Ordering::SeqCst) {
+            frame.body = vec![0xff].into();
+        }
+    };
+    (Liar::start(server, lie).await, flag)
 }
 
 struct Liar {

@@ -52,9 +52,11 @@ impl Host for ClientHost {
             .map_err(|error| error.to_string())
     }
 
+    /// Any call can complete an enrolment, which leaves work.
     fn state_changed(&self) {
         if let Ok(client) = self.client() {
             client.keys.changed.notify_one();
+            client.keys.wake.notify_one();
         }
     }
 }
