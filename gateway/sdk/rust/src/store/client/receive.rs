@@ -161,8 +161,19 @@ async fn while_reading<T>(
         tokio::select! {
             biased;
             result = &mut work => return result,
-            events = take_events(session), if has_room => taken.push_back(events),
+            events = take_events(session), if has_room => add_to_transactions(taken, events),
         }
+    }
+}
+
+/// Live events arrive one by one, so they fill the last transaction before they start another.
+fn add_to_transactions(transactions: &mut VecDeque<TakenEvents>, taken: TakenEvents) {
+    match (transactions.back_mut(), taken) {
+        (Some(Ok((events, roots))), Ok((more, more_roots))) if events.len() < TRANSACTION_EVENTS_MAX => {
+            events.extend(more);
+            roots.merge(&more_roots);
+        }
+        (_, taken) => transactions.push_back(taken),
     }
 }
 
@@ -185,5 +196,22 @@ fn may_change_contacts(event: &Event) -> bool {
         Event::Record(record) => matches!(record.conversation.name(), Some(ConversationName::System(_))),
         Event::Reset { .. } => true,
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_events_fill_whole_transactions_and_an_error_stays_behind_them() {
+        let mut transactions = VecDeque::new();
+        for _ in 0..=TRANSACTION_EVENTS_MAX {
+            add_to_transactions(&mut transactions, Ok((vec![Event::CaughtUp], ThreadRoots::default())));
+        }
+        add_to_transactions(&mut transactions, Err(StoreError::Offline));
+
+        let sizes = Vec::from_iter(transactions.into_iter().map(|taken| taken.ok().map(|(events, _)| events.len())));
+        assert_eq!(sizes, [Some(TRANSACTION_EVENTS_MAX), Some(1), None]);
     }
 }
