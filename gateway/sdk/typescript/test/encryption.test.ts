@@ -1,10 +1,16 @@
 // End-to-end encryption with the WebAssembly module, against a real node.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
+import { createServer } from "node:http";
 import { after, test } from "node:test";
-import { type Session, login, type proto, unreadableOf } from "skein-client";
+import { setTimeout as delay } from "node:timers/promises";
+import { type Frame, FrameReader, encodeFrame } from "#internal/frame.js";
+import { operations, pushes } from "#internal/generated/tables.js";
+import { type PlatformOptions, type Session, login, type proto, unreadableOf } from "skein-client";
 import { loadKeys } from "skein-client/encryption";
-import { PASSWORD, TestNode, eventually, next } from "./support/node.js";
+import { barePlatform } from "./support/bare.js";
+import { PASSWORD, TestNode, eventually, listen, next } from "./support/node.js";
 
 const node = await TestNode.create();
 after(() => node.close());
@@ -24,6 +30,38 @@ async function shows(session: Session, conversation: Uint8Array, expected: strin
   await eventually(async () => String(await texts()) === String(expected)).catch(() => undefined);
   assert.deepEqual(await texts(), expected);
 }
+
+/** A chat with one message, and a new device of its recipient, whose frames from the server go through `link.relay`. */
+async function chatWithNewDevice() {
+  const [[alice], [bob, key]] = await Promise.all([enrolled(), enrolled()]);
+  const { conversation } = await alice.call("conversation.open", { user: bob.user.id });
+  await alice.encryption.encrypt(conversation);
+  await alice.send(conversation, "first");
+  const link = { relay: (frame: Frame, pass: (frame: Frame) => void) => pass(frame) };
+  const openSocket: PlatformOptions["openSocket"] = (url, listener) => {
+    const [reader, pass] = [new FrameReader(), (frame: Frame) => listener.received(encodeFrame(frame).buffer)];
+    const received = (bytes: ArrayBuffer) => {
+      for (const frame of reader.read(new Uint8Array(bytes))) link.relay(frame, pass);
+    };
+    return barePlatform.openSocket(url, { ...listener, received });
+  };
+  const tokens = await login(node.url, { name: bob.user.name, password: PASSWORD });
+  const tablet = await node.connect({ tokens, openSocket, encryption: loadKeys() });
+  await shows(tablet, conversation, ["waiting"]);
+  return { alice, tablet, key, conversation, link };
+}
+
+// This comes first, because the module is loaded only once.
+test("a download of the module that stalls fails", async (context) => {
+  const server = createServer((_, response) => response.write("the first bytes"));
+  context.after(() => server.close().closeAllConnections());
+  const url = `http://127.0.0.1:${await listen(server)}/keys.wasm`;
+  context.mock.timers.enable({ apis: ["setTimeout"] });
+  const failure = assert.rejects(loadKeys(url)(), /sent nothing for 30000 ms/);
+  await once(server, "request");
+  const clock = setInterval(() => context.mock.timers.tick(1000), 1);
+  await failure.finally(() => clearInterval(clock));
+});
 
 test("messages, edits, threads and files open on a peer, and on a new device once it has the key", async () => {
   const [[alice], [bob, key]] = await Promise.all([enrolled(), enrolled()]);
@@ -77,6 +115,46 @@ test("a member who has returned sees the edits since, and the version that they 
   await alice.call("group.add", { conversation, users: [bob.user.id] });
   await alice.call("message.edit", { conversation, seqId: second.seqId, content: Buffer.from("since") });
   await shows(bob, conversation, ["one", "since"]);
+});
+
+test("history opens when a refresh completes an interrupted enrolment", async () => {
+  const { tablet, key, conversation, link } = await chatWithNewDevice();
+  let hasEnrolled = false;
+  link.relay = (frame, pass) => {
+    hasEnrolled ||= frame.operation === operations["keys.enroll"].number;
+    const confirms = hasEnrolled && frame.operation === operations["keys.account"].number;
+    pass(confirms ? { ...frame, body: Uint8Array.of(0xff) } : frame);
+  };
+  await assert.rejects(tablet.encryption.enroll(key));
+  link.relay = (frame, pass) => pass(frame);
+  await tablet.encryption.refresh();
+  await shows(tablet, conversation, ["first"]);
+});
+
+test("a message opens although its key arrives while it waits behind a gap", async () => {
+  const { alice, tablet, key, conversation, link } = await chatWithNewDevice();
+  /** Sends a message, and keeps the frames of an operation that it causes from the device. */
+  const sendWithholding = async (text: string, { number }: { number: number }) => {
+    const frames: (() => void)[] = [];
+    link.relay = (frame, pass) => {
+      if (frame.operation !== number || !Buffer.from(frame.body).includes(conversation)) pass(frame);
+      else frames.push(() => pass(frame));
+    };
+    const { seqId } = await alice.send(conversation, text);
+    await eventually(() => frames.length > 0);
+    link.relay = (frame, pass) => pass(frame);
+    return { seqId, release: () => frames.forEach((release) => release()) };
+  };
+  await sendWithholding("missed", pushes["push.deliver"]);
+  const held = await sendWithholding("held", operations["message.history"]);
+  const arrival = next(tablet, "message", ({ seqId }) => seqId === held.seqId);
+  await Promise.all([next(tablet, "update"), tablet.encryption.enroll(key)]);
+  // The work that follows an enrolment would open the message by chance.
+  await delay(200);
+
+  held.release();
+  await arrival;
+  await shows(tablet, conversation, ["first", "missed", "held"]);
 });
 
 test("a session whose user has no encrypted conversation loads nothing", async () => {

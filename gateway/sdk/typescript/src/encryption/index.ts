@@ -1,6 +1,10 @@
 // The loader of the WebAssembly module that end-to-end encryption needs.
 
+import { Alarm } from "../timing.js";
 import type { KeysLoader } from "./encryption.js";
+
+/** Received messages wait for the module, so a download that is silent for this long fails. The next use repeats it. */
+const SILENCE_MS_MAX = 30_000;
 
 let loading: Promise<unknown> | undefined;
 
@@ -27,7 +31,24 @@ async function load(source: string | URL | Uint8Array<ArrayBuffer>): Promise<unk
 async function read(source: string | URL | Uint8Array<ArrayBuffer>): Promise<Uint8Array | ArrayBuffer> {
   if (source instanceof Uint8Array) return source;
   if (String(source).startsWith("file:")) return process.getBuiltinModule("node:fs/promises").readFile(new URL(source));
-  const response = await fetch(source);
-  if (!response.ok) throw new Error(`${String(source)} answered ${response.status}`);
-  return response.arrayBuffer();
+  return download(String(source));
+}
+
+async function download(url: string): Promise<ArrayBuffer> {
+  const request = new AbortController();
+  const silence = new Alarm(() => request.abort(new Error(`${url} sent nothing for ${SILENCE_MS_MAX} ms`)));
+  const progress = new TransformStream<Uint8Array, Uint8Array>({
+    transform(bytes, output) {
+      silence.set(SILENCE_MS_MAX);
+      output.enqueue(bytes);
+    },
+  });
+  silence.set(SILENCE_MS_MAX);
+  try {
+    const response = await fetch(url, { signal: request.signal });
+    if (!response.ok) throw new Error(`${url} answered ${response.status}`);
+    return await new Response(response.body?.pipeThrough(progress)).arrayBuffer();
+  } finally {
+    silence.set();
+  }
 }

@@ -10,6 +10,8 @@ import { checkBytes, checkConversation, checkType, toUint64 } from "../arguments
 import type { Connection } from "../connection.js";
 import * as proto from "../generated/client_pb.js";
 import type { Push } from "../operations.js";
+import { unreadableOf } from "../records.js";
+import type { Effect } from "../replica/batch.js";
 import type { Replica } from "../replica/replica.js";
 import { encrypted, keyRows } from "../replica/tables.js";
 import type { Transaction } from "../store/store.js";
@@ -109,6 +111,11 @@ export class SessionEncryption implements api.Encryption {
     if (this.#keys.connection) this.#opener.pushed(this.#keys.connection, push, deliver);
   }
 
+  /** A record that waited behind a gap is stored long after it was opened, and its key may have arrived in between. */
+  committed(effects: Effect[]): void {
+    if (effects.some(([event, record]) => event === "record" && unreadableOf(record) === "waiting")) this.#wake();
+  }
+
   /** Reports the state after this or another tab has changed it. */
   stateChanged(isOwn: boolean): void {
     if (!this.#keys.isSupported) return;
@@ -116,7 +123,11 @@ export class SessionEncryption implements api.Encryption {
     if (!isOwn) this.#wake();
     // Only the store can fail here, and that ends the session.
     this.state().then(
-      (state) => this.listener.changed(state, isOwn),
+      (state) => {
+        // Any call can complete an enrolment.
+        if (state.status === "recovering") this.#wake();
+        this.listener.changed(state, isOwn);
+      },
       () => undefined,
     );
   }
@@ -234,7 +245,8 @@ export class SessionEncryption implements api.Encryption {
     while (this.#mayHaveWork && this.#keys.connection) {
       this.#mayHaveWork = false;
       const isDone = await this.#maintain().catch(() => false);
-      this.#failures = isDone ? 0 : this.#failures + 1;
+      // A round that another follows at once does not lengthen the wait.
+      this.#failures = isDone ? 0 : this.#failures + Number(!(this.#mayHaveWork as boolean));
       const waits = !isDone && (this.#keys.connection as Connection | undefined) !== undefined;
       this.#alarm.set(waits ? backoffMs(this.#failures, Math.random(), RETRY_MS_MAX) : undefined);
     }
