@@ -156,7 +156,13 @@ impl<H: Host> Keyring<H> {
     /// Opens records of the server's `history`, after fetching the keys that the device lacks.
     pub async fn open(&self, history: &[u8], records: &[Incoming]) -> Result<Vec<Opened>, Failure> {
         let keys = self.keys_for(records).await?;
-        without_conflict!(self.open_with(history, records, keys.clone()))
+        // Each conflict is another writer's progress, and a caller that gave up could not go on receiving.
+        loop {
+            match self.open_with(history, records, keys.clone()).await {
+                Err(Failure::Conflict) => {}
+                opened => return opened,
+            }
+        }
     }
 
     /// Says who is known to have written the message at a position.

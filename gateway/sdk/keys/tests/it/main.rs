@@ -1,6 +1,7 @@
 //! The tests of `skein-keys`.
 #![allow(clippy::unwrap_used)]
 
+mod conflicts;
 mod damage;
 mod dishonest_member;
 mod dishonest_server;

@@ -1,7 +1,5 @@
 //! End-to-end encryption with an honest server.
 
-use std::time::Duration;
-
 use skein_client::store::{KeysStatus, NewFile, NoticeKind, Page, Provenance, RecoveryKey, Store, StoreError, Update};
 use skein_client::{
     Code, ConversationId, Extras, GroupEdited, GroupSet, HistoryQuery, Quote, Record, RecordKind, ReportReason, SeqId,
@@ -207,30 +205,6 @@ async fn a_member_who_may_not_post_lists_the_readers_while_no_key_is_valid() {
     let mut members = [alice.user(), bob.user()];
     members.sort();
     assert_eq!(bob.client.keys().readers(group).await.unwrap(), members);
-    drop((alice, bob));
-    server.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_message_opens_after_any_number_of_conflicts_with_other_writers_of_keys() {
-    let server = Server::start().await;
-    let ((mut alice, _), (mut bob, _), chat) = encrypted_chat(&server).await;
-    alice.say(chat, "first").await;
-    bob.wait_for_texts(chat, &["first"]).await;
-
-    // Through this view, each pin ends with an unknown field that is different at each read.
-    let contend = "BEGIN IMMEDIATE; ALTER TABLE keys RENAME TO stored;
-        CREATE VIEW keys AS
-            SELECT id, iif(id LIKE 'pin/%', unhex(hex(value) || '7a08' || hex(randomblob(8))), value) AS value FROM stored;
-        CREATE TRIGGER put INSTEAD OF INSERT ON keys BEGIN INSERT INTO stored VALUES (new.id, new.value); END;
-        CREATE TRIGGER remove INSTEAD OF DELETE ON keys BEGIN DELETE FROM stored WHERE id = old.id; END; COMMIT";
-    let database = rusqlite::Connection::open(server.store_path("bob")).unwrap();
-    database.execute_batch(contend).unwrap();
-    alice.say(chat, "second").await;
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    database.execute_batch("BEGIN IMMEDIATE; DROP VIEW keys; ALTER TABLE stored RENAME TO keys; COMMIT").unwrap();
-
-    bob.wait_for_texts(chat, &["first", "second"]).await;
     drop((alice, bob));
     server.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skein_ids::{ClientMsgId, ConversationId, RecordKind, SeqId};
-use skein_keys::keyring::{Failure, Incoming, Opened, Place, Status, Unreadable};
+use skein_keys::keyring::{Incoming, Opened, Place, Status, Unreadable};
 use skein_model::{Code, Extras};
 use skein_protocol::proto;
 use skein_protocol::thread::Threaded;
@@ -105,13 +105,7 @@ impl SharedClientState {
     ) -> Result<(), StoreError> {
         let place = if let Source::Session = source { Place::Delivered } else { Place::History };
         let incoming = Vec::from_iter(records.iter().map(|record| incoming_of(record, roots, place)));
-        let opened = loop {
-            match self.keyring().await?.open(&self.with_store(Store::history).await?, &incoming).await {
-                // Other writers of keys kept coming first. An error would stop the client.
-                Err(Failure::Refused(busy)) if busy.code == Code::Busy => tokio::time::sleep(busy.retry_after).await,
-                opened => break opened?,
-            }
-        };
+        let opened = self.keyring().await?.open(&self.with_store(Store::history).await?, &incoming).await?;
         records.iter_mut().zip(opened).for_each(|(record, opened)| apply(record, opened));
         Ok(())
     }
