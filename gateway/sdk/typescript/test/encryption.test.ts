@@ -4,7 +4,6 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { after, test } from "node:test";
-import { setTimeout as delay } from "node:timers/promises";
 import { type Frame, FrameReader, encodeFrame } from "#internal/frame.js";
 import { operations, pushes } from "#internal/generated/tables.js";
 import { type PlatformOptions, type Session, login, type proto, unreadableOf } from "skein-client";
@@ -148,9 +147,10 @@ test("a message opens although its key arrives while it waits behind a gap", asy
   await sendWithholding("missed", pushes["push.deliver"]);
   const held = await sendWithholding("held", operations["message.history"]);
   const arrival = next(tablet, "message", ({ seqId }) => seqId === held.seqId);
-  await Promise.all([next(tablet, "update"), tablet.encryption.enroll(key)]);
-  // The work that follows an enrolment would open the message by chance.
-  await delay(200);
+  const recovery = next(tablet, "encryption", ({ status }) => status === "ready");
+  await Promise.all([recovery, next(tablet, "update"), tablet.encryption.enroll(key)]);
+  // The work after a recovery would open the message by chance. It needs only the store, so it ends before this reply.
+  await tablet.encryption.devices();
 
   held.release();
   await arrival;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::BytesMut;
 use parking_lot::Mutex;
 use prost::Message;
-use skein_client::store::{NoticeKind, RecoveryKey};
-use skein_client::{Code, Unreadable};
+use skein_client::store::{NoticeKind, RecoveryKey, Store};
+use skein_client::{Code, Event, HistoryQuery, Unreadable};
 use skein_protocol::frame::{self, Frame};
 use skein_protocol::operation::Operation;
 use skein_protocol::proto;
@@ -182,6 +182,32 @@ async fn history_opens_when_a_refresh_completes_an_interrupted_enrolment() {
     tablet.client.keys().refresh().await.unwrap();
     tablet.wait_for_texts(chat, &["earlier"]).await;
     drop((alice, bob, tablet));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_message_opens_although_its_key_arrives_before_its_envelope_is_stored() {
+    let server = Server::start().await;
+    let ((mut alice, _), (bob, _), chat) = encrypted_chat(&server).await;
+    bob.stop().await;
+    let first = alice.say(chat, "first").await.0;
+    let withhold = move |push: &mut proto::Deliver| push.records.retain(|record| record.seq_id <= first);
+    let liar = Liar::start(&server, move |frame| change(frame, Operation::Deliver, &withhold)).await;
+    let mut bob = server.start_device_through(&liar.address, "bob", "bob").await;
+    bob.wait_for_texts(chat, &["first"]).await;
+
+    let (from, to) = (alice.say(chat, "late").await, alice.say(chat, "shared").await);
+    let query = HistoryQuery { conversation: chat, from, to, limit: 2, newest_first: false };
+    let envelopes = server.connect("alice").await.history(query).await.unwrap().records;
+    let [late, shared] = [0, 1].map(|at| [Event::Record(envelopes[at].clone())]);
+    bob.store.apply(&late).unwrap();
+    bob.wait_for_texts(chat, &["first", "late"]).await;
+
+    // Another process on the same file stores this one first.
+    Store::open(server.store_path("bob")).unwrap().apply(&shared).unwrap();
+    bob.store.apply(&shared).unwrap();
+    bob.wait_for_texts(chat, &["first", "late", "shared"]).await;
+    drop((alice, bob));
     server.stop().await;
 }
 

@@ -31,7 +31,7 @@ export class Opener {
     private readonly keys: Keys,
     private readonly marks: Marks,
     private readonly replica: Replica,
-    /** Called when records have left work for the background. */
+    /** Called after a record of keys, which leaves work for the background. */
     private readonly wake: () => void,
   ) {}
 
@@ -59,7 +59,7 @@ export class Opener {
     const sealed = this.#select(records);
     if (sealed.length === 0) return undefined;
     return this.#openSelected(sealed, source).then(() => {
-      if (sealed.some((record) => record.kind === Kind.Keys || unreadableOf(record) === "waiting")) this.wake();
+      if (sealed.some((record) => record.kind === Kind.Keys)) this.wake();
     });
   }
 

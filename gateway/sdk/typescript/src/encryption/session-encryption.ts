@@ -10,9 +10,7 @@ import { checkBytes, checkConversation, checkType, toUint64 } from "../arguments
 import type { Connection } from "../connection.js";
 import * as proto from "../generated/client_pb.js";
 import type { Push } from "../operations.js";
-import { unreadableOf } from "../records.js";
-import type { Effect } from "../replica/batch.js";
-import type { Replica } from "../replica/replica.js";
+import type { Commit, Replica } from "../replica/replica.js";
 import { encrypted, keyRows } from "../replica/tables.js";
 import type { Transaction } from "../store/store.js";
 import { Alarm, backoffMs } from "../timing.js";
@@ -111,9 +109,9 @@ export class SessionEncryption implements api.Encryption {
     if (this.#keys.connection) this.#opener.pushed(this.#keys.connection, push, deliver);
   }
 
-  /** A record that waited behind a gap is stored long after it was opened, and its key may have arrived in between. */
-  committed(effects: Effect[]): void {
-    if (effects.some(([event, record]) => event === "record" && unreadableOf(record) === "waiting")) this.#wake();
+  /** A message's key may arrive between the attempt to open it and its commit, such as while it waits behind a gap. */
+  committed({ hasWaiting }: Commit): void {
+    if (hasWaiting) this.#wake();
   }
 
   /** Reports the state after this or another tab has changed it. */
@@ -267,8 +265,6 @@ export class SessionEncryption implements api.Encryption {
         () => false,
       );
     const { status } = await this.state();
-    // The records that woke this may not be stored yet.
-    await this.replica.submit([]);
     return ((status !== "ready" && status !== "recovering") || (await this.#opener.openWaiting())) && hasMaintained;
   }
 }

@@ -72,6 +72,8 @@ export class Batch {
   readonly staleRows = new Set<string>();
   /** Whether stored messages must be compared with the server's. */
   hasUnverified = false;
+  /** Whether stored messages wait for their keys. */
+  hasWaiting = false;
   readonly #conversations = new Map<string, StoredConversation>();
   #cursor = create(proto.CursorSchema);
 
@@ -166,6 +168,7 @@ export class Batch {
     if (!isCurrent || this.#conversations.has(page.key)) return;
     await stored.prepend(page.records, page.first, this.nowMs);
     await stored.save();
+    this.hasWaiting ||= stored.hasWaiting;
   }
 
   #replaceProfiles({ users, found }: Change & { type: "profiles" }): void {
@@ -243,6 +246,7 @@ export class Batch {
     for (const stored of this.#conversations.values()) {
       await stored.save();
       this.hasUnverified ||= stored.isUnverified;
+      this.hasWaiting ||= stored.hasWaiting;
       for (const record of stored.updated) this.effects.push(["update", record]);
       for (const range of stored.removed) this.effects.push(["remove", range]);
       if (stored.row) this.effects.push(["conversation", stored.row]);

@@ -61,6 +61,8 @@ export class StoredConversation {
   readonly updated: proto.Record[] = [];
   /** Whether this transaction marked the conversation as unverified. */
   isUnverified = false;
+  /** Whether this transaction met a message that waits for its key. */
+  hasWaiting = false;
   readonly #threads: ThreadIndex;
   #needsRecount = false;
 
@@ -96,6 +98,7 @@ export class StoredConversation {
   async append(record: proto.Record, isFirst: boolean, nowMs: number): Promise<void> {
     // Each tab reports a reply's root, also if another tab has stored the reply.
     this.#threads.touch(record);
+    this.hasWaiting ||= unreadableOf(record) === "waiting";
     if (this.span && record.seqId <= this.span.last) return;
     if (!this.span || (isFirst && record.seqId > this.span.last + 1n)) {
       await this.#deleteRecords(0n, record.seqId);
@@ -327,6 +330,7 @@ export class StoredConversation {
     if (unreadableOf(record) !== "waiting" || !isMessage(record)) return;
     const { conversation, seqId } = record;
     waiting.put(this.transaction, [this.key, seqId], create(proto.CursorMoveSchema, { conversation, seqId }));
+    this.hasWaiting = true;
   }
 
   async #update(message: proto.Record): Promise<void> {

@@ -22,6 +22,7 @@ export interface Commit {
   effects: Effect[];
   staleRows: Set<string>;
   hasUnverified: boolean;
+  hasWaiting: boolean;
   nextExpiryMs: number | undefined;
 }
 
@@ -94,8 +95,8 @@ export class Replica {
     if (!result) return;
     const { changes, batch, nextExpiryMs } = result;
     this.history = batch.history;
-    const { effects, staleRows, hasUnverified } = batch;
-    this.listener.committed({ changes, effects, staleRows, hasUnverified, nextExpiryMs });
+    const { effects, staleRows, hasUnverified, hasWaiting } = batch;
+    this.listener.committed({ changes, effects, staleRows, hasUnverified, hasWaiting, nextExpiryMs });
   }
 
   async #transact<T>(mode: Mode, body: Body<T>, options?: TransactionOptions): Promise<T> {

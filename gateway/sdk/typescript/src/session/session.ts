@@ -539,7 +539,7 @@ export class Session {
     if (mayChangeEdits) this.#reloadQueue().catch(() => undefined);
     for (const [event, value] of effects) this.#emit(event, value);
     this.#streams.committed(effects);
-    this.#encryption.committed(effects);
+    this.#encryption.committed(commit);
     if (queueChanged) this.#announceQueue();
     if (changes.some(({ type }) => type === "opened")) {
       const messages = effects.flatMap(([event, message]) => (event === "update" ? [message] : []));

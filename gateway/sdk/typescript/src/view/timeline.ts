@@ -343,11 +343,11 @@ function dropNewest(slice: Slice): Slice {
   return { ...slice, rows, lastSeq: rows.at(-1)?.seqId ?? slice.lastSeq, hasNewer: true };
 }
 
-/** After a long absence, the session can find a recall or an edit whose own record the server no longer has. */
 function isWaiting(row: proto.Record): boolean {
   return unreadableOf(row) === "waiting";
 }
 
+/** After a long absence, the session can find a recall or an edit whose own record the server no longer has. */
 function replaceRow(slice: Slice, message: proto.Record): Slice {
   const countEdits = (record: proto.Record) => record.changes?.edits ?? 0;
   const update = (row: proto.Record) => {

@@ -69,6 +69,8 @@ impl Tables<'_> {
         let mut row = self.find_or_new_conversation(record.conversation)?;
         self.dequeue_confirmed_message(record)?;
         if record.seq_id <= row.highest {
+            // Another process has stored it, and may end before the key arrives.
+            self.note_if_waiting(record);
             return Ok(());
         }
         if row.highest == SeqId(0) {

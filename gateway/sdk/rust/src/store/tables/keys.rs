@@ -38,6 +38,11 @@ impl Store {
         self.read(|tables| Ok(tables.database.query_row("SELECT history FROM account", [], |row| row.get(0))?))
     }
 
+    /// Returns once a message has been stored that waits for its key. The key may have arrived since it failed to open.
+    pub(in crate::store) async fn next_waiting_message(&self) {
+        self.open.waiting.notified().await;
+    }
+
     /// Lists the messages that wait for their keys, from the one after `after`.
     pub(in crate::store) fn waiting_messages(&self, after: i64, limit: u32) -> Result<Vec<WaitingMessage>, StoreError> {
         let sql = "SELECT wire, id, ifnull(thread, 0) FROM messages WHERE is_waiting AND id > ?1 ORDER BY id LIMIT ?2";

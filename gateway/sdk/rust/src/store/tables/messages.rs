@@ -139,6 +139,7 @@ impl Tables<'_> {
     pub(super) fn save_message(&self, message: &Record) -> Result<(), StoreError> {
         let (author, quoted_author) = authors_of(message);
         quoted_author.map_or(Ok(()), |user| self.want_profile(UserId(user.cast_unsigned()), 0))?;
+        let is_waiting = self.note_if_waiting(message);
         let id = self.database.query_row(
             "INSERT INTO messages (conversation, seq_id, sent_at, expires_at, quoted_seq_id, is_countable, \
                  is_incoming, mentions_user, is_changed, wire, is_streaming, author, quoted_author, is_waiting) \
@@ -164,12 +165,21 @@ impl Tables<'_> {
                 author,
                 quoted_author,
                 message.removed,
-                message.unreadable() == Some(Unreadable::Waiting),
+                is_waiting,
             ],
             |row| row.get::<_, i64>(0),
         )?;
         self.note_message_change(message.conversation);
         index_message(self.database, id, message)
+    }
+
+    /// Returns whether a record waits for its key, and if so wakes the client, whose read then waits for this transaction.
+    pub(super) fn note_if_waiting(&self, record: &Record) -> bool {
+        let is_waiting = record.unreadable() == Some(Unreadable::Waiting);
+        if is_waiting {
+            self.waiting.notify_one();
+        }
+        is_waiting
     }
 
     /// Removes a message's text from the replies that quote it.

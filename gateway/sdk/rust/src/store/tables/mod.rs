@@ -20,7 +20,7 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 use rusqlite::{Connection as Database, OptionalExtension, Params, Row, TransactionBehavior};
 use skein_ids::{ConversationId, SeqId, TimeMs, UserId};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use super::StoreError;
 use super::changed::{ChangeWatcher, Changed};
@@ -86,6 +86,8 @@ struct OpenStore {
     repairs: watch::Sender<()>,
     files: FileDirectory,
     streams: OpenStreams,
+    /// Signals that a message was stored which waits for its key.
+    waiting: Notify,
     watchers: Mutex<Vec<Weak<ChangeWatcher>>>,
     /// SQLite's `data_version` at the last transaction. It changes when another process commits.
     data_version: AtomicI64,
@@ -101,6 +103,7 @@ struct Tables<'a> {
     database: &'a Database,
     files: &'a FileDirectory,
     streams: &'a OpenStreams,
+    waiting: &'a Notify,
     /// The user whose data this store holds. 0 until the client has connected for the first time.
     user: UserId,
     /// The time at which the transaction began, on the server's clock.
@@ -141,6 +144,7 @@ impl Store {
             repairs: watch::Sender::new(()),
             files,
             streams: Mutex::default(),
+            waiting: Notify::new(),
             watchers: Mutex::default(),
             data_version: AtomicI64::new(0),
             is_account_deleted: AtomicBool::new(false),
@@ -263,8 +267,8 @@ impl Store {
             generations_behind = generation.wrapping_sub(*fence.get_or_init(|| generation));
         }
         let now = clock.server_time(SystemTime::now());
-        let OpenStore { files, streams, .. } = &*self.open;
-        Ok(Tables { database, files, streams, user, now, generations_behind, changed: RefCell::default() })
+        let OpenStore { files, streams, waiting, .. } = &*self.open;
+        Ok(Tables { database, files, streams, waiting, user, now, generations_behind, changed: RefCell::default() })
     }
 }
 

@@ -40,8 +40,7 @@ impl SharedClientState {
         source: Source,
     ) -> Result<(), StoreError> {
         self.open_in_place(&mut records, roots, source).await?;
-        let leaves_work = |record: &&mut Record| record.kind == RecordKind::KEYS || is_waiting(record);
-        if records.iter().any(leaves_work) {
+        if records.iter().any(|record| record.kind == RecordKind::KEYS) {
             self.keys.wake.notify_one();
         }
         Ok(())

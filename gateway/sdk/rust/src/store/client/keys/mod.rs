@@ -170,7 +170,7 @@ impl Worker {
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
             self.shared.wait_for_link().await;
-            let woken = self.shared.keys.wake.notified();
+            let woken = self.wait_for_work();
             match self.maintain_once().await {
                 Ok(true) => {
                     backoff.reset();
@@ -181,6 +181,13 @@ impl Worker {
                 }
                 Err(error) => return Err(error),
             }
+        }
+    }
+
+    async fn wait_for_work(&self) {
+        tokio::select! {
+            () = self.shared.keys.wake.notified() => {}
+            () = self.shared.store.next_waiting_message() => {}
         }
     }
 
