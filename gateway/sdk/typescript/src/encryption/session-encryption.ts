@@ -46,12 +46,16 @@ export class SessionEncryption implements api.Encryption {
   readonly #keys: Keys;
   readonly #marks: Marks;
   readonly #opener: Opener;
-  readonly #alarm = new Alarm(() => this.#wake());
+  /** Only a delay that has passed lengthens the next, so that a burst of messages does not. */
+  readonly #alarm = new Alarm(() => {
+    this.#retries++;
+    this.#wake();
+  });
   #hasKeys: boolean;
   #isNewConnection = false;
   #mayHaveWork = false;
   #isWorking = false;
-  #failures = 0;
+  #retries = 0;
 
   constructor(
     private readonly replica: Replica,
@@ -243,10 +247,9 @@ export class SessionEncryption implements api.Encryption {
     while (this.#mayHaveWork && this.#keys.connection) {
       this.#mayHaveWork = false;
       const isDone = await this.#maintain().catch(() => false);
-      // A round that another follows at once does not lengthen the wait.
-      this.#failures = isDone ? 0 : this.#failures + Number(!(this.#mayHaveWork as boolean));
+      if (isDone) this.#retries = 0;
       const waits = !isDone && (this.#keys.connection as Connection | undefined) !== undefined;
-      this.#alarm.set(waits ? backoffMs(this.#failures, Math.random(), RETRY_MS_MAX) : undefined);
+      this.#alarm.set(waits ? backoffMs(this.#retries + 1, Math.random(), RETRY_MS_MAX) : undefined);
     }
     this.#isWorking = false;
   }

@@ -176,9 +176,7 @@ impl Worker {
                     backoff.reset();
                     woken.await;
                 }
-                Ok(false) | Err(StoreError::Client(_)) => {
-                    drop(tokio::time::timeout(backoff.next(rand::random()), woken).await)
-                }
+                Ok(false) | Err(StoreError::Client(_)) => wait_to_retry(&mut backoff, woken).await,
                 Err(error) => return Err(error),
             }
         }
@@ -208,5 +206,30 @@ impl Worker {
             self.shared.keys.changed.notified().await;
             self.report(Update::KeysChanged).await;
         }
+    }
+}
+
+/// Waits for the next delay, or until `woken`. Only a delay that has passed lengthens the next, so a burst of messages does not.
+async fn wait_to_retry(backoff: &mut Backoff, woken: impl Future<Output = ()>) {
+    let mut longer = *backoff;
+    if tokio::time::timeout(longer.next(rand::random()), woken).await.is_err() {
+        *backoff = longer;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_delay_that_has_passed_lengthens_the_next() {
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+        for _ in 0..20 {
+            wait_to_retry(&mut backoff, ready(())).await;
+        }
+        wait_to_retry(&mut backoff, pending()).await;
+        assert_eq!(backoff.next(1.0), 2 * RETRY_DELAY_MIN);
     }
 }
