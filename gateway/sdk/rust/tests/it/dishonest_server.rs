@@ -51,7 +51,7 @@ async fn a_device_that_the_server_puts_in_place_of_a_peers_is_reported_and_gets_
     let server = Server::start().await;
     let ((alice, _), (bob, _), chat) = encrypted_chat(&server).await;
     let (alices_id, genuine) = (alice.user(), alice.client.keys().devices().await.unwrap()[0].id);
-    bob.stop().await;
+    tokio::join!(alice.stop(), bob.stop());
     let package = RecoveryKey::generate().enroll(alices_id, 1).unwrap().package().unwrap();
     let swap = move |list: &mut proto::KeysList| {
         let found =
@@ -65,8 +65,8 @@ async fn a_device_that_the_server_puts_in_place_of_a_peers_is_reported_and_gets_
     assert_eq!(bob.notices().await, [(NoticeKind::InvalidDevice, alices_id)]);
     bob.stop().await;
 
-    // Alice's real device was left out, and gets the key once Bob has an honest server.
-    let (mut alice, bob) = (alice, server.start_device("bob").await);
+    // Alice's real device was left out, and asks for the key only now. The liar could have made Bob drop her ask.
+    let (bob, mut alice) = (server.start_device("bob").await, server.start_device("alice").await);
     alice.wait_for_texts(chat, &["anchovy"]).await;
     drop((alice, bob));
     server.stop().await;
