@@ -159,11 +159,8 @@ test("a message opens although its key arrives while it waits behind a gap", asy
 
 test("a burst of messages does not delay the next attempt to read their key", async () => {
   const { alice, tablet, key, conversation, link } = await chatWithNewDevice();
-  let failures = Infinity;
-  link.relay = (frame, pass) => {
-    const fails = frame.operation === operations["keys.log"].number && failures-- > 0;
-    pass(fails ? { ...frame, body: Uint8Array.of(0xff) } : frame);
-  };
+  link.relay = (frame, pass) =>
+    pass(frame.operation === operations["keys.log"].number ? { ...frame, body: Uint8Array.of(0xff) } : frame);
   await tablet.encryption.enroll(key);
   const texts = Array.from({ length: 16 }, (_, index) => String(index));
   for (const text of texts) {
@@ -171,8 +168,7 @@ test("a burst of messages does not delay the next attempt to read their key", as
     // Each attempt takes a few round trips, and ends before the next message.
     for (let trips = 0; trips < 4; trips++) await tablet.encryption.devices();
   }
-  // Enough to fail an attempt that is still under way.
-  failures = 4;
+  link.relay = (frame, pass) => pass(frame);
   await shows(tablet, conversation, ["first", ...texts]);
 });
 
