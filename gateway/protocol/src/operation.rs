@@ -532,7 +532,7 @@ operations! {
         /// Returns a room's newest records, and follows the rest without joining the group. Over HTTP it only returns
         /// records. See `docs/protocol/rooms.md`.
         WatchGroup = 380, "group.watch", WatchGroup => Watched, User, Reads,
-            refuses Forbidden NoSuchConversation LimitReached Banned,
+            refuses Forbidden NoSuchConversation NotMember LimitReached Banned,
             limits connection_rooms gateway_rooms watch_resume_records history_records,
             handler group::room::watch;
         /// Ends this connection's watch of a room, if it has one.

@@ -16,6 +16,13 @@ pub const ELSEWHERE: &[Elsewhere] = &[
         "guests_need_the_operators_consent_and_a_connection_has_few_watches",
     ),
     (
+        &[Code::NotMember],
+        "group.watch",
+        "a bot outside the room",
+        "gateway/tests/it/rooms.rs",
+        "a_bot_reads_and_writes_a_room_only_as_a_member",
+    ),
+    (
         &[Code::NoSuchConversation],
         "group.watch_as_guest",
         "a gateway",
