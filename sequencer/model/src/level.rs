@@ -32,8 +32,10 @@ impl Level {
     pub const TENTH: Level = Level(10);
     /// The format level that adds threads, rooms, calls and encryption, and recognizes the retry of a request that wrote no record.
     pub const ELEVENTH: Level = Level(11);
+    /// The format level at which files, quotes, tokens and restores keep the promises that messages keep.
+    pub const TWELFTH: Level = Level(12);
     /// The highest format level that this build reads and writes.
-    pub const NEWEST: Level = Level::ELEVENTH;
+    pub const NEWEST: Level = Level::TWELFTH;
 
     /// Whether this build supports this format level.
     pub fn is_known(self) -> bool {
@@ -99,6 +101,7 @@ impl Level {
                 "a late retry of a request that changed nothing does not undo a later change",
                 "the reactions to removed messages, and the texts that a moderator removes, leave the disk",
             ],
+            Level::TWELFTH => &["the formats of release 0.5.0"],
             _ => &[],
         }
     }

@@ -1,6 +1,6 @@
 # Build from the repository's root:
 #
-#   docker build -f tools/deploy/docker/Dockerfile --build-arg SKEIN_COMMIT=$(git rev-parse --short=12 HEAD) -t skein:0.4.0 .
+#   docker build -f tools/deploy/docker/Dockerfile --build-arg SKEIN_COMMIT=$(git rev-parse --short=12 HEAD) -t skein:0.5.0 .
 FROM rust:1.100-slim-bookworm AS build
 WORKDIR /src
 COPY . .
@@ -19,7 +19,7 @@ COPY --from=build /src/target/dist/skein /usr/local/bin/skein
 COPY tools/deploy/docker/skein-entrypoint /usr/local/bin/skein-entrypoint
 ARG SKEIN_COMMIT=unknown
 LABEL org.opencontainers.image.title="Skein" \
-    org.opencontainers.image.version="0.4.0" \
+    org.opencontainers.image.version="0.5.0" \
     org.opencontainers.image.revision="$SKEIN_COMMIT" \
     org.opencontainers.image.licenses="MIT OR Apache-2.0"
 USER 7400:7400

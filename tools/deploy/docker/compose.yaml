@@ -3,7 +3,7 @@
 name: skein
 
 x-skein: &skein
-  image: skein:0.4.0
+  image: skein:0.5.0
   pull_policy: never
   read_only: true
   cap_drop: [ALL]

@@ -8,7 +8,7 @@ resources:
 images:
   # Set newName to the image in your registry.
   - name: skein
-    newTag: 0.4.0
+    newTag: 0.5.0
 configMapGenerator:
   - name: skein-settings
     literals:
