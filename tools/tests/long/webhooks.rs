@@ -399,7 +399,8 @@ fn sighup_makes_the_pre_send_hook_sign_with_its_new_secret() {
     let env = TestNode::unstarted(tempfile::tempdir().unwrap());
     let receiver = Receiver::start(env.dir.path());
     let mut command = env.server_command(&[]);
-    command.args(receiver_config_args("before_send", (env.dir.path(), &receiver), &[("deadline", "10s")]));
+    let settings = [("deadline", "10s"), ("on_failure", "allow")];
+    command.args(receiver_config_args("before_send", (env.dir.path(), &receiver), &settings));
     // The receiver reports only requests that are signed with `SECRET`.
     std::fs::write(env.path("secret"), format!("whsec_{}", "A".repeat(44))).unwrap();
     let server = Server::start(command);
@@ -412,11 +413,11 @@ fn sighup_makes_the_pre_send_hook_sign_with_its_new_secret() {
 }
 
 #[test]
-fn an_unanswered_pre_send_hook_allows_or_refuses_as_configured() {
-    for (on_failure, refusal) in [("allow", Value::Null), ("refuse", Value::from("unchecked"))] {
-        let (env, mut receiver) = start_node_and_receiver(|dir, receiver| {
-            receiver_config_args("before_send", (dir, receiver), &[("on_failure", on_failure)])
-        });
+fn an_unanswered_pre_send_hook_refuses_unless_it_is_set_to_allow() {
+    let lenient = [("on_failure", "allow"), ("deadline", "50ms")];
+    for (settings, refusal) in [(&lenient[..], Value::Null), (&[], Value::from("unchecked"))] {
+        let (env, mut receiver) =
+            start_node_and_receiver(|dir, receiver| receiver_config_args("before_send", (dir, receiver), settings));
         receiver.answering.status.store(200, Ordering::SeqCst);
         *receiver.answering.says.lock().unwrap() =
             |asked| (asked["messages"][0]["content"] != "slow").then(|| "what?".to_owned());

@@ -41,7 +41,7 @@ use quota::{QuotaShare, SenderQuotas};
 
 /// The retry delay given to a sender when the pre-send hook did not decide on their message.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// Retry delay for a sender with too many messages awaiting the hook. Equals the default hook deadline.
+/// Retry delay for a sender with too many messages awaiting the hook. A nearby hook answers in this time.
 const QUOTA_RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A message submitted to the pre-send hook for approval.
@@ -126,11 +126,10 @@ pub trait Judge: Send + Sync {
 }
 
 /// What happens to a message if the pre-send hook does not decide on it in time.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnFailure {
     /// Accept the message.
-    #[default]
     Allow,
     /// Refuse the message with a temporary error, so that the sender must resend it.
     Refuse,
