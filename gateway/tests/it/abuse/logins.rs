@@ -8,7 +8,8 @@ use super::*;
 use crate::raw::{hello, new_id};
 
 /// Logs in from another address while 50 connections from 127.0.0.`host`, and 10 HTTP clients, guess a password.
-async fn correct_logins_succeed_during_guessing(server: Server, host: u8) -> u32 {
+/// Returns how many guesses were checked, and how many `limit` has refused.
+async fn correct_logins_succeed_during_guessing(server: Server, host: u8, limit: &str) -> (u32, u32) {
     let (is_over, wrong, refused) = (Cell::new(false), Cell::new(0), Cell::new(0));
     let failures = server.metric("skein_login_failures_total").await;
     let under_way = tokio::sync::Notify::new();
@@ -48,25 +49,29 @@ async fn correct_logins_succeed_during_guessing(server: Server, host: u8) -> u32
     };
     tokio::join!(join_all((0..50).map(|_| guess())), join_all((0..10).map(|_| guess_over_http())), log_in);
     assert!(server.metric("skein_login_failures_total").await >= failures + 10);
-    let limited = server.metric("skein_rate_limited_total{limit=\"address_account_login_failures\"}").await;
+    let limited = server.metric(&format!("skein_rate_limited_total{{limit=\"{limit}\"}}")).await;
     assert!(limited >= u64::from(refused.get()));
     server.stop().await;
-    refused.get()
+    (wrong.get(), refused.get())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_limits_password_guessing_without_locking_out_the_real_user() {
-    assert!(correct_logins_succeed_during_guessing(Server::node().await, 2).await > 0);
+    let server = Server::node().await;
+    assert!(correct_logins_succeed_during_guessing(server, 2, "address_account_login_failures").await.1 > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_standalone_gateway_limits_password_guessing_without_locking_out_the_real_user() {
-    assert!(correct_logins_succeed_during_guessing(Server::standalone_gateway().await, 2).await > 0);
+    let server = Server::standalone_gateway().await;
+    assert!(correct_logins_succeed_during_guessing(server, 2, "address_account_login_failures").await.1 > 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn password_guessing_from_a_shared_address_is_not_refused_and_locks_no_user_out() {
-    assert_eq!(correct_logins_succeed_during_guessing(Server::node().await, 1).await, 0);
+async fn password_guessing_from_a_shared_address_is_refused_only_past_the_accounts_limit_and_locks_no_user_out() {
+    let server = Server::node().await;
+    let (checked, refused) = correct_logins_succeed_during_guessing(server, 1, "account_login_failures").await;
+    assert!(refused == 0 || checked >= 100, "{refused} were refused after {checked}");
 }
 
 /// Repeats a request that fails with `wrong` until it is refused, and returns how often it failed.

@@ -9,8 +9,8 @@
 //! Invariants:
 //!
 //! - Only failed attempts count against a login limit, and an unknown account name is treated like a known one.
-//! - Only failures from the same IP address can cause a password attempt to be refused. Attempts from an address in
-//!   `abuse.shared_addresses` are never refused.
+//! - A password attempt is refused only after failures from the same IP address.
+//! - An address in `abuse.shared_addresses` is only paced, and only for an account that is under attack.
 //! - However many password attempts one IP address has queued, another address waits behind only a few of them.
 //! - An attempt whose turn comes after [`WAIT_MAX`] is told to retry, so that those which reach a core can finish in time.
 
@@ -33,6 +33,7 @@ use super::lane::AdmissionQueue;
 use super::table::{Expiring, LimiterTable};
 use crate::auth::Role;
 use crate::backend::{Answer, Caller};
+use crate::config::Rate;
 use crate::wire::body::parse;
 use crate::wire::proto;
 
@@ -49,6 +50,8 @@ const FAILED_LOGINS_PER_IP_AND_ACCOUNT_MAX: u64 = 2;
 const FAILED_LOGINS_PER_IP_MAX: u64 = 10;
 /// While an account is over its limit of failed logins, each further failed login is counted as this many failures.
 const FAILURE_COST_UNDER_ATTACK: u64 = 5;
+/// The rate of failed logins that is left to a shared address while an account is over its limit.
+const SHARED_RATE_UNDER_ATTACK: Rate = Rate::new(1, Duration::from_secs(5));
 /// Only this many characters of an account name are compared and logged.
 const NAME_CHARS_MAX: usize = 128;
 /// The retry delay given to a client when a queue of password attempts is full.
@@ -80,6 +83,8 @@ pub(super) struct PasswordLimiter {
 /// The queue and the failure count for password attempts from one IP address on one account.
 struct AddressAccountState {
     failures: Mutex<TokenBucket>,
+    /// The failures while the account was over its limit. Only a shared address is held to these.
+    failures_under_attack: Mutex<TokenBucket>,
     lane: AdmissionQueue,
 }
 
@@ -108,13 +113,14 @@ impl PasswordLimiter {
     }
 
     fn new_address_account_state(&self) -> AddressAccountState {
-        AddressAccountState { failures: Mutex::default(), lane: AdmissionQueue::new(self.running / 2, self.waiting) }
+        let lane = AdmissionQueue::new(self.running / 2, self.waiting);
+        AddressAccountState { failures: Mutex::default(), failures_under_attack: Mutex::default(), lane }
     }
 }
 
 impl Expiring for AddressAccountState {
     fn has_expired(&self, now: Instant) -> bool {
-        self.failures.has_expired(now)
+        self.failures.has_expired(now) && self.failures_under_attack.has_expired(now)
     }
 }
 
@@ -238,7 +244,8 @@ impl PasswordAttempt {
     /// Returns the exceeded limit with the longest wait: its name, a description of what it counts, and the wait.
     fn exceeded_limit(&self, now: Instant) -> Option<(&'static str, &'static str, Duration)> {
         if self.client.address.is_shared {
-            return None;
+            let wait = self.pair.failures_under_attack.lock().wait(SHARED_RATE_UNDER_ATTACK, now)?;
+            return Some(("account_login_failures", "failed attempts", wait));
         }
         let config = &self.client.limiter.config;
         let of_pair = self.pair.failures.lock().wait(config.address_account_login_failures, now);
@@ -285,6 +292,9 @@ impl PasswordAttempt {
             failures.charge_unless_empty(config.account_login_failures, 1, now);
             is_empty
         };
+        if is_under_attack && address.is_shared {
+            self.pair.failures_under_attack.lock().charge(SHARED_RATE_UNDER_ATTACK, 1, now);
+        }
         let cost = if is_under_attack { FAILURE_COST_UNDER_ATTACK } else { 1 };
         self.pair.failures.lock().charge_unless_empty(config.address_account_login_failures, cost, now);
         {

@@ -81,13 +81,13 @@ fn guessing_from_many_addresses_leaves_each_fewer_attempts_and_does_not_lock_the
 }
 
 #[test]
-fn registrations_and_wrong_invite_codes_are_limited_unless_the_address_is_shared() {
+fn registrations_and_wrong_invite_codes_are_limited_but_less_at_a_shared_address() {
     let accepted = |ip: &str, code| {
         let limiter = limiter();
         (0..300).filter(|_| reaches_core(begin(&limiter, ip, Operation::Register, ""), code)).count()
     };
     assert_eq!((accepted(PUBLIC_IP, None), accepted(PUBLIC_IP, Some(Code::BadInvite))), (100, 10));
-    assert_eq!((accepted("10.0.0.1", None), accepted("10.0.0.1", Some(Code::BadInvite))), (300, 300));
+    assert_eq!((accepted("10.0.0.1", None), accepted("10.0.0.1", Some(Code::BadInvite))), (300, 101));
 }
 
 #[test]
@@ -101,9 +101,18 @@ fn one_address_runs_only_a_few_attempts_at_once_and_has_a_bounded_queue() {
 }
 
 #[test]
-fn behind_an_unconfigured_balancer_guessing_is_slowed_and_locks_nobody_out() {
+fn behind_an_unconfigured_balancer_an_account_under_attack_gets_one_guess_every_few_seconds() {
+    let limiter = limiter();
+    let earlier = begin(&limiter, "10.0.0.1", Operation::Login, "alice").unwrap();
+    assert_eq!((0..500).filter(|_| try_wrong_password(&limiter, "10.0.0.1", "alice")).count(), 101);
+    assert!(log_in(&limiter, "10.0.0.1", "bob") && log_in(&limiter, "10.0.0.2", "alice"));
+    assert_eq!(earlier.exceeded_limit(Instant::now() + SHARED_RATE_UNDER_ATTACK.period), None);
+}
+
+#[test]
+fn behind_an_unconfigured_balancer_the_first_guesses_are_slowed_and_lock_nobody_out() {
     let (limiter, at_core) = (limiter(), AtomicUsize::new(0));
-    assert!((0..500).all(|_| try_wrong_password(&limiter, "10.0.0.1", "alice")));
+    assert!((0..100).all(|_| try_wrong_password(&limiter, "10.0.0.1", "alice")));
     assert!(log_in(&limiter, "10.0.0.1", "alice"));
     let queued: Vec<_> =
         (0..500).filter_map(|_| queue_unanswered_login(&limiter, "10.0.0.1", "alice", &at_core)).collect();
