@@ -19,7 +19,7 @@ const WILDCARD: &str = "*";
 #[non_exhaustive]
 pub struct Origin {
     text: String,
-    is_loopback: bool,
+    host: String,
 }
 
 impl Origin {
@@ -30,7 +30,12 @@ impl Origin {
 
     /// Whether the host is `localhost`, a subdomain of it, or a loopback address.
     pub(crate) fn is_loopback(&self) -> bool {
-        self.is_loopback
+        is_loopback_host(&self.host)
+    }
+
+    /// The host, in lower case. That of the wildcard is empty.
+    pub(crate) fn host(&self) -> &str {
+        &self.host
     }
 }
 
@@ -39,13 +44,13 @@ impl FromStr for Origin {
 
     fn from_str(text: &str) -> Result<Origin, String> {
         if text == WILDCARD {
-            return Ok(Origin { text: text.into(), is_loopback: false });
+            return Ok(Origin { text: text.into(), host: String::new() });
         }
         let invalid = || format!("{text:?} is not an origin such as \"https://chat.example.org\", or \"*\" for all");
         let url = Url::parse(text).ok().filter(has_only_origin).ok_or_else(invalid)?;
         let host = url.host_str().filter(|host| !host.contains('*')).ok_or_else(invalid)?.to_ascii_lowercase();
         let port = url.port().map(|port| format!(":{port}")).unwrap_or_default();
-        Ok(Origin { text: format!("{}://{host}{port}", url.scheme()), is_loopback: is_loopback_host(&host) })
+        Ok(Origin { text: format!("{}://{host}{port}", url.scheme()), host })
     }
 }
 

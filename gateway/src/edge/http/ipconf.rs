@@ -54,7 +54,7 @@ pub(super) async fn list_gateways(State(pages): State<HttpState>, request: Reque
     ([(CACHE_CONTROL, "no-store")], axum::Json(json!({"gateways": gateways}))).into_response()
 }
 
-fn requested_authority(request: &Request) -> Option<Authority> {
+pub(super) fn requested_authority(request: &Request) -> Option<Authority> {
     request.uri().authority().cloned().or_else(|| request.headers().get(HOST)?.to_str().ok()?.parse().ok())
 }
 

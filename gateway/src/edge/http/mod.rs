@@ -11,14 +11,13 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Query, State};
-use axum::http::{StatusCode, header};
+use axum::extract::State;
+use axum::http::StatusCode;
 use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use metrics_exporter_prometheus::PrometheusHandle;
-use serde::Deserialize;
 use tokio::net::TcpListener;
 
 mod admin;
@@ -28,10 +27,12 @@ mod body_budget;
 mod conditional;
 mod deadline;
 mod forwarded;
+mod hosts;
 mod ipconf;
 mod listener;
 mod media;
 pub(crate) mod metrics;
+mod monitoring;
 mod openapi;
 mod origin;
 mod prefix;
@@ -46,6 +47,7 @@ mod web;
 pub(crate) use api::ApiState;
 pub(crate) use ipconf::IpConfState;
 pub(crate) use media::MediaTransferState;
+pub(crate) use monitoring::StatusQuery;
 pub(crate) use origin::AllowedOrigins;
 pub(crate) use ready::{ProbeShardsFn, Readiness, ShardProbe};
 pub(crate) use server::{ListenerOptions, Shutdown};
@@ -73,15 +75,6 @@ pub(crate) struct HttpState {
     pub admin_page: Router,
 }
 
-/// The query parameters of `/status`.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct StatusQuery {
-    /// Whether to compute a digest of every shard's state, which requires a full scan.
-    #[serde(default)]
-    pub digest: bool,
-}
-
 /// Serves the `http` address until it is stopped.
 pub(crate) async fn serve(listener: TcpListener, options: ListenerOptions, state: HttpState) {
     let for_pages = api_routes(state.has_admin_listener).route("/v1/ws", get(upgrade::open_websocket));
@@ -89,7 +82,7 @@ pub(crate) async fn serve(listener: TcpListener, options: ListenerOptions, state
         .merge(for_pages.route_layer(from_fn_with_state(state.origins.clone(), origin::check_origin)))
         .route("/media/{id}", get(media::transfer).put(media::transfer).options(media::transfer));
     if !state.has_admin_listener {
-        routes = routes.merge(monitoring_routes());
+        routes = routes.merge(monitoring_routes(&state).route_layer(from_fn(monitoring::refuse_the_public)));
     }
     let admin_page = if state.has_admin_listener { Router::new() } else { state.admin_page.clone() };
     let routes = state.web_client.clone().merge(admin_page).merge(routes.with_state::<()>(state));
@@ -99,14 +92,15 @@ pub(crate) async fn serve(listener: TcpListener, options: ListenerOptions, state
 /// Serves the `admin_listen` address until it is stopped.
 pub(crate) async fn serve_admin(listener: TcpListener, options: ListenerOptions, state: HttpState) {
     let api = api_routes(false).route_layer(from_fn_with_state(state.origins.clone(), origin::check_origin));
-    let routes = health_routes().merge(monitoring_routes()).merge(api);
+    let routes = health_routes().merge(monitoring_routes(&state)).merge(api);
     let routes = state.admin_page.clone().merge(routes.with_state::<()>(state));
     server::serve_routes(listener, options, routes).await;
 }
 
 /// Serves the `metrics_listen` address until it is stopped.
 pub(crate) async fn serve_metrics(listener: TcpListener, options: ListenerOptions, state: HttpState) {
-    let routes = health_routes().route("/metrics", get(metrics_page));
+    let metrics = Router::new().route("/metrics", get(monitoring::metrics_page));
+    let routes = health_routes().merge(for_known_hosts(metrics, &state));
     server::serve_routes(listener, options, routes.with_state(state)).await;
 }
 
@@ -114,8 +108,14 @@ fn health_routes() -> Router<HttpState> {
     Router::new().route("/healthz", get(|| async { "ok\n" })).route("/readyz", get(readyz))
 }
 
-fn monitoring_routes() -> Router<HttpState> {
-    Router::new().route("/metrics", get(metrics_page)).route("/status", get(status_page))
+fn monitoring_routes(state: &HttpState) -> Router<HttpState> {
+    let routes = Router::new().route("/metrics", get(monitoring::metrics_page));
+    for_known_hosts(routes.route("/status", get(monitoring::status_page)), state)
+}
+
+/// Guards routes that a page can read without naming its origin.
+fn for_known_hosts(routes: Router<HttpState>, state: &HttpState) -> Router<HttpState> {
+    routes.route_layer(from_fn_with_state(state.origins.hosts.clone(), monitoring::refuse_foreign_hosts))
 }
 
 fn api_routes(refuses_administrators: bool) -> Router<HttpState> {
@@ -131,27 +131,6 @@ async fn readyz(State(pages): State<HttpState>) -> Response {
     let report = pages.readiness.report().await;
     let code = if report.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, Json(&*report)).into_response()
-}
-
-async fn metrics_page(State(pages): State<HttpState>) -> Response {
-    pages.readiness.sample_gauge().await;
-    let render = move || {
-        metrics::sample_gauges(&(pages.status)(StatusQuery::default()));
-        metrics::render(&pages.metrics)
-    };
-    match tokio::task::spawn_blocking(render).await {
-        Ok(page) => ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], page).into_response(),
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
-}
-
-async fn status_page(State(pages): State<HttpState>, Query(query): Query<StatusQuery>) -> Response {
-    // Computing a state digest takes seconds on a large node, so it must not run on the async workers that serve
-    // connections.
-    match tokio::task::spawn_blocking(move || (pages.status)(query)).await {
-        Ok(status) => Json(status).into_response(),
-        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
-    }
 }
 
 #[cfg(test)]

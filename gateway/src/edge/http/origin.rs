@@ -19,6 +19,7 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use fanout::{Code, RequestError};
 
+use super::hosts::KnownHosts;
 use super::media::json_error_response;
 use super::server::TlsRequestMarker;
 use super::upgrade::comma_separated_header_items;
@@ -29,11 +30,13 @@ use crate::config::{Config, Origin};
 pub(crate) struct AllowedOrigins {
     listed: Arc<[Origin]>,
     allows_loopback: bool,
+    pub(super) hosts: KnownHosts,
 }
 
 impl AllowedOrigins {
     pub(crate) fn from_config(config: &Config) -> AllowedOrigins {
-        AllowedOrigins { listed: config.http_origins.as_slice().into(), allows_loopback: config.dev }
+        let listed = config.http_origins.as_slice().into();
+        AllowedOrigins { listed, allows_loopback: config.dev, hosts: KnownHosts::from_config(config) }
     }
 
     fn allows(&self, header: &HeaderValue, request: &Request) -> bool {
@@ -41,18 +44,21 @@ impl AllowedOrigins {
         // sends the origin `null`.
         let origin = header.to_str().ok().and_then(|text| text.parse::<Origin>().ok());
         let is_allowed = |origin: Origin| {
-            self.listed.contains(&origin) || (self.allows_loopback && origin.is_loopback()) || is_own(&origin, request)
+            self.listed.contains(&origin)
+                || (self.allows_loopback && origin.is_loopback())
+                || self.is_own(&origin, request)
         };
         self.listed.iter().any(Origin::is_wildcard) || origin.is_some_and(is_allowed)
     }
-}
 
-/// Whether `origin` is this server's own origin, as addressed by the request. `https` is accepted even on a plaintext
-/// listener, which may be behind a TLS proxy.
-fn is_own(origin: &Origin, request: &Request) -> bool {
-    let hosts = addressed_hosts(request);
-    let has_scheme = |scheme| hosts.iter().any(|host| format!("{scheme}://{host}").parse().as_ref() == Ok(origin));
-    has_scheme("https") || (request.extensions().get::<TlsRequestMarker>().is_none() && has_scheme("http"))
+    /// Whether `origin` is this server's own origin, as addressed by the request. `https` is accepted even on a plaintext
+    /// listener, which may be behind a TLS proxy.
+    fn is_own(&self, origin: &Origin, request: &Request) -> bool {
+        let hosts = addressed_hosts(request);
+        let has_scheme = |scheme| hosts.iter().any(|host| format!("{scheme}://{host}").parse().as_ref() == Ok(origin));
+        let is_plain = request.extensions().get::<TlsRequestMarker>().is_none();
+        has_scheme("https") || (is_plain && has_scheme("http") && self.hosts.contains(origin.host()))
+    }
 }
 
 /// The host and port that the browser has addressed, by the request's own account and by a proxy's. A foreign page

@@ -86,3 +86,36 @@ async fn a_proxy_may_name_the_host_and_port_and_a_page_may_add_headers() {
     }
     node.drain().await;
 }
+
+async fn status_of(node: &Node, line: &str, headers: &str) -> u16 {
+    let mut stream = TcpStream::connect(node.http_addr()).await.unwrap();
+    stream.write_all(format!("{line} HTTP/1.1\r\n{headers}\r\nContent-Length: 0\r\n\r\n").as_bytes()).await.unwrap();
+    read_response(&mut stream).await.status
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_page_whose_name_was_pointed_at_a_plain_port_is_refused_but_a_backend_is_not() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |config| config.media.url = "http://chat.example.org".into()).await;
+    for (host, status) in [("hostile.example:7401", 403), ("chat.example.org", 200), ("192.0.2.1:7401", 200)] {
+        assert_eq!(status_of(&node, "POST /v1/ping", &format!("Host: {host}\r\nOrigin: http://{host}")).await, status);
+        assert_eq!(status_of(&node, "GET /status", &format!("Host: {host}")).await, status);
+        assert_eq!(status_of(&node, "GET /metrics", &format!("Host: {host}")).await, status);
+    }
+    assert_eq!(status_of(&node, "POST /v1/ping", "Host: skein.production").await, 200);
+    let behind_tls_proxy = "Host: talk.example.org\r\nOrigin: https://talk.example.org";
+    assert_eq!(status_of(&node, "POST /v1/ping", behind_tls_proxy).await, 200);
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_and_status_are_not_served_through_a_proxy() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    for header in ["X-Forwarded-For: 198.51.100.7", "Forwarded: for=198.51.100.7", "X-Real-IP: 198.51.100.7"] {
+        for (line, status) in [("GET /metrics", 403), ("GET /status", 403), ("GET /healthz", 200)] {
+            assert_eq!(status_of(&node, line, &format!("Host: localhost\r\n{header}")).await, status, "{line}");
+        }
+    }
+    node.drain().await;
+}
