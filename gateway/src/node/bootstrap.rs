@@ -15,6 +15,8 @@
 //! - `founding.toml` and `joining.toml` stay until the shards have opened. Only with `founding.toml` may the sole founder
 //!   of a cluster start with an empty journal.
 //! - A refused join request changes nothing.
+//! - A first node gives up its new cluster if one that runs at `cluster.join` admits it. So the same commands can start it
+//!   for the first time and after the loss of its disk.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -22,7 +24,7 @@ use std::time::Duration;
 
 use logstore::id::{HistoryId, NodeId};
 use sequencer::cluster::{FoundingPlacement, PLACED_NODES_MAX};
-use sequencer::{FounderPolicy, FoundingServer, JoinRequest, Joined, Level, PeerTls, Register};
+use sequencer::{FounderPolicy, FoundingServer, JoinRequest, Joined, Level, PeerTls, Register, request_join_in_zone};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -224,21 +226,43 @@ pub(super) async fn serve_http_during<T, F: Future<Output = Result<T, StartError
     outcome
 }
 
-/// Runs on the cluster's first node: assigns node ids until all other nodes have joined.
+/// Runs on the cluster's first node: assigns node ids until all other nodes have joined, or a running cluster admits it.
 async fn admit_nodes(
     config: &Config,
     plan: ClusterFile,
     bootstrap: Bootstrap,
     tls: Option<&PeerTls>,
 ) -> Result<(Joined, u128), StartError> {
-    let policy = FounderPolicy::SameKeys(keys::shared_keys_fingerprint(config)?);
-    let (server, key) = start_founding_server(config, plan, bootstrap, policy, tls)?;
-    let joined = match server.founders().await {
-        (register, Some(placement)) => Joined::FoundingPlaced(register, placement),
-        (register, None) => Joined::Founding(register),
+    let (address, common) = (own_address(config)?, keys::shared_keys_fingerprint(config)?);
+    let (server, key) = start_founding_server(config, plan, bootstrap, FounderPolicy::SameKeys(common.clone()), tls)?;
+    let joined = tokio::select! {
+        biased;
+        founders = server.founders() => match founders {
+            (register, Some(placement)) => Joined::FoundingPlaced(register, placement),
+            (register, None) => Joined::Founding(register),
+        },
+        joined = until_admitted_by_running_cluster(config, JoinRequest { key, address, common }, tls) => joined,
     };
     server.stop().await;
+    if let Joined::Running(admission) = &joined {
+        tracing::info!("the cluster exists already, so this node joins it");
+        write_joining_file(&config.data_dir, key, Some(admission.cluster))?;
+        remove_if_exists(&config.data_dir.join(FOUNDING_FILE))?;
+    }
     Ok((joined, key))
+}
+
+/// Ignores every other answer, because the nodes of a new cluster are not there yet.
+async fn until_admitted_by_running_cluster(config: &Config, request: JoinRequest, tls: Option<&PeerTls>) -> Joined {
+    loop {
+        for address in config.cluster.join.iter().filter(|address| **address != request.address) {
+            let answer = request_join_in_zone(address, &request, &config.cluster.zone, None, tls).await;
+            if let Ok(joined @ Joined::Running(_)) = answer {
+                return joined;
+            }
+        }
+        sleep(JOIN_RETRY_INTERVAL).await;
+    }
 }
 
 /// Starts assigning node ids. Also returns the key of this node, which is the cluster's first.

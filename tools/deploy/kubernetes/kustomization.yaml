@@ -12,7 +12,7 @@ images:
 configMapGenerator:
   - name: skein-settings
     literals:
-      # Remove this once the cluster has formed. Otherwise node 1, after losing its volume, waits to form a new cluster.
+      # The size of the cluster that node 1 creates, unless the other nodes already run one.
       - BOOTSTRAP_NODES=3
       # For probes and Prometheus. No Service exposes it outside the cluster.
       - SKEIN_METRICS_LISTEN=0.0.0.0:7405

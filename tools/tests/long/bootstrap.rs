@@ -185,6 +185,25 @@ fn a_cluster_forms_again_at_new_addresses_and_a_wiped_member_does_not_start_alon
 }
 
 #[test]
+fn a_first_node_that_has_lost_its_disk_rejoins_although_it_is_told_to_create_a_cluster() {
+    let site = Machines::new();
+    let [first, _second, _third] = site.start_cluster();
+    let (server, data) = (format!("127.0.0.1:{}", site.ports[1][0]), site.path("data-2"));
+    site.run(&["cluster", "status", "--wait", "--server", &server, "--data-dir", &data]).done();
+    let identity = |node: usize| std::fs::read_to_string(site.path(&format!("data-{node}/cluster.toml"))).unwrap();
+    let cluster_of = |node| identity(node).lines().find(|line| line.starts_with("cluster")).unwrap().to_owned();
+    drop(first);
+    site.wipe_first_node();
+
+    run_to_exit(site.command(&["cluster", "init", "--nodes", "3"], 1), b"").done();
+    let first = Server::spawn(site.command(&["server", "--join", &site.peer_addresses()], 1));
+    first.wait_for_line("waiting for nodes to join");
+    site.run(&["cluster", "replace", "1", "--server", &server, "--data-dir", &data]).done();
+    first.wait_until_ready();
+    assert_eq!(cluster_of(1), cluster_of(2));
+}
+
+#[test]
 fn a_node_that_took_the_address_of_a_stopped_peer_restarts_first_and_looks_for_that_peer() {
     let mut site = Machines::new();
     let [first, second, third] = site.start_cluster();
