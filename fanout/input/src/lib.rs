@@ -29,7 +29,7 @@ mod time;
 mod wide;
 
 pub use address::parse_address;
-pub use duration::{duration_warning, parse_duration};
+pub use duration::parse_duration;
 pub use lines::Lines;
 pub use path::{ExpandedPath, expand_home};
 pub use size::parse_size;

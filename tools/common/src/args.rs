@@ -9,7 +9,6 @@ use clap::{Arg, Command};
 
 /// Parses a duration.
 pub fn duration(text: &str) -> Result<Duration, String> {
-    print_warning(skein_input::duration_warning(text));
     skein_input::parse_duration(text)
 }
 
@@ -49,12 +48,8 @@ pub fn with_home_expansion(command: Command) -> Command {
 
 fn expand_home(path: PathBuf) -> Result<PathBuf, String> {
     let expanded = skein_input::expand_home(&path, std::env::home_dir().as_deref())?;
-    print_warning(expanded.warning);
-    Ok(expanded.path)
-}
-
-fn print_warning(warning: Option<String>) {
-    if let Some(warning) = warning {
+    if let Some(warning) = expanded.warning {
         eprintln!("skein: warning: {warning}");
     }
+    Ok(expanded.path)
 }

@@ -222,5 +222,8 @@ fn flags_report_how_an_ambiguous_time_was_read() {
     assert_output_contains(&restore("2026-11-23 12:00").ended_with(1), &["UTC is assumed", "no backups"]);
     assert!(!restore("2026-11-23T12:00:00+01:00").ended_with(1).stderr_text().contains("UTC"));
     assert_output_contains(&restore("11/23/2026 12:00").ended_with(2), &["such as"]);
-    assert_output_contains(&env.run(&["backup", "save", backups, "--timeout", "10M"]), &["months", "minutes"]);
+    assert_output_contains(
+        &env.run(&["backup", "save", backups, "--timeout", "10M"]).ended_with(2),
+        &["months", "minutes"],
+    );
 }

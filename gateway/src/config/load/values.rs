@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use figment::Figment;
 use figment::value::Value;
-use skein_input::{duration_warning, expand_home, parse_address, parse_duration, parse_size};
+use skein_input::{expand_home, parse_address, parse_duration, parse_size};
 
 use super::{ConfigError, SingleKeyLayer, Sources, bad_value_error, find, flatten_keys, origin_of, value_to_text};
 
@@ -22,7 +22,7 @@ pub(super) fn normalize_values(
     let (home, mut values, mut warnings) = (home_directory(sources), Vec::new(), Vec::new());
     flatten_keys("", &figment.extract::<Value>().map_err(|error| bad_value_error(&figment, error))?, &mut values);
     for (key, value) in values {
-        let Some(kind) = find(known, &key).and_then(|default| ValueKind::for_key(&key, default)) else { continue };
+        let Some(kind) = find(known, &key).and(ValueKind::for_key(&key)) else { continue };
         let origin = origin_of(&figment, &key);
         let (rewritten, warning) = match kind.rewrite(&value, home.as_deref()) {
             Ok(result) => result,
@@ -46,19 +46,17 @@ fn home_directory(sources: &Sources) -> Option<PathBuf> {
 enum ValueKind {
     Path,
     Address,
-    Duration,
     Seconds,
 }
 
 impl ValueKind {
-    fn for_key(key: &str, default: &Value) -> Option<ValueKind> {
-        let has_duration = default.as_str().is_some_and(|text| parse_duration(text).is_ok());
+    fn for_key(key: &str) -> Option<ValueKind> {
         match key.rsplit('.').next()? {
             "data_dir" | "directory" | "ca" | "cert" | "key" => Some(ValueKind::Path),
             "listen" | "http" | "admin_listen" | "metrics_listen" | "cores" => Some(ValueKind::Address),
             name if name.ends_with("_file") => Some(ValueKind::Path),
             name if name.ends_with("_seconds") => Some(ValueKind::Seconds),
-            _ => has_duration.then_some(ValueKind::Duration),
+            _ => None,
         }
     }
 
@@ -74,8 +72,7 @@ impl ValueKind {
                 let path = expanded.path.to_str().ok_or("the path of the home directory is not UTF-8")?;
                 Ok((Value::from(path), expanded.warning))
             }
-            (ValueKind::Duration, Some(text)) => Ok((value.clone(), duration_warning(text))),
-            (ValueKind::Seconds, Some(text)) => Ok((Value::from(parse_seconds(text)?), duration_warning(text))),
+            (ValueKind::Seconds, Some(text)) => Ok((Value::from(parse_seconds(text)?), None)),
         }
     }
 }
@@ -102,11 +99,9 @@ fn parse_seconds(text: &str) -> Result<u64, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::super::{known_keys, load};
     use super::*;
-    use crate::config::{Config, Size, Span};
+    use crate::config::{Config, Size};
 
     fn load_from_file_contents(bytes: impl AsRef<[u8]>) -> Result<Config, ConfigError> {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -153,7 +148,7 @@ mod tests {
         let mut defaults = Vec::new();
         flatten_keys("", &known_keys(&Config::default()), &mut defaults);
         for (key, default) in defaults {
-            if let Some(kind) = ValueKind::for_key(&key, &default) {
+            if let Some(kind) = ValueKind::for_key(&key) {
                 assert_eq!(kind.rewrite(&default, None), Ok((default, None)), "{key}");
             }
         }
@@ -179,11 +174,9 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_in_months_that_looks_like_minutes_is_accepted_with_a_warning() {
-        let config = load_from_file_contents("sequencer.seal_age = \"10M\"").unwrap();
-        assert!(config.sequencer.seal_age > Span(Duration::from_secs(300 * 24 * 3600)));
-        let [warning] = &config.value_warnings[..] else { panic!("{:?}", config.value_warnings) };
-        assert!(["sequencer.seal_age", "months", "minutes"].iter().all(|word| warning.contains(word)), "{warning}");
+    fn a_duration_that_could_be_minutes_or_months_is_refused() {
+        let error = load_from_file_contents("auth.access_token_lifetime = \"10M\"").unwrap_err().to_string();
+        assert!(["access_token_lifetime", "months", "minutes"].iter().all(|word| error.contains(word)), "{error}");
     }
 
     #[test]
