@@ -2,14 +2,18 @@
 //!
 //! Invariant: a warning names a variable but never shows its value, which may be a secret.
 
+use figment::value::Value;
+
 use super::super::Config;
-use super::{ConfigError, Sources, environment_layers, known_keys};
+use super::{ConfigError, Sources, environment_layers, flatten_keys, known_keys};
 
 impl Sources {
     /// Removes the `SKEIN_*` variables that match no configuration key, and returns warnings about them. They are not
-    /// errors, because platforms and container images add variables that the operator does not control.
+    /// errors, because platforms and container images add variables that the operator does not control. A variable that
+    /// is a key but for its underscores stays, so that loading fails: ignoring it could leave a guard off.
     pub fn drop_unknown_variables(&mut self) -> Vec<String> {
-        let known = known_keys(&Config::default());
+        let (known, mut keys) = (known_keys(&Config::default()), Vec::new());
+        flatten_keys("", &known, &mut keys);
         let links: Vec<&str> = self
             .environment
             .iter()
@@ -28,11 +32,20 @@ impl Sources {
             let alone = Sources { environment: vec![variable.clone()], ..Sources::default() };
             let checked = environment_layers(&alone).next().map(|layer| layer.check_and_parse(&known));
             let Some(Err(unknown @ ConfigError::UnknownKey { .. })) = checked else { return true };
+            if is_key_but_for_underscores(&variable.0, &keys) {
+                return true;
+            }
             warnings.push(format!("ignoring {unknown}"));
             false
         });
         warnings
     }
+}
+
+fn is_key_but_for_underscores(variable: &str, keys: &[(String, Value)]) -> bool {
+    let letters = |name: &str| name.replace(['_', '.'], "").to_lowercase();
+    let wanted = letters(&variable["SKEIN_".len()..]);
+    keys.iter().any(|(key, _)| letters(key) == wanted)
 }
 
 /// Whether Kubernetes sets this variable for a Service whose name is `skein` or starts with `skein-`:
@@ -87,6 +100,18 @@ mod tests {
         let expected = "ignoring unknown key \"shard\" (environment variable SKEIN_SHARD); did you mean \"shards\"?";
         assert_eq!(sources.drop_unknown_variables(), [expected]);
         assert_eq!(load(&sources).unwrap().shards, 3);
+    }
+
+    #[test]
+    fn a_key_with_the_wrong_underscores_is_an_error() {
+        for (variable, key) in
+            [("SKEIN_AUTH_REGISTRATION", "auth.registration"), ("SKEIN_BEFORE_SEND_URL", "before_send.url")]
+        {
+            let mut sources = sources_with_environment(&[(variable, "hush")]);
+            assert_eq!(sources.drop_unknown_variables(), [""; 0]);
+            let error = load(&sources).unwrap_err().to_string();
+            assert!(error.contains(variable) && error.contains(key), "{error}");
+        }
     }
 
     #[test]
