@@ -2,7 +2,7 @@
 //!
 //! Their types and layout are defined in [`skein_model::extras`].
 
-use logstore::id::{MediaId, SeqId, UserId};
+use logstore::id::MediaId;
 use prost::Message;
 use sequencer::Record;
 use skein_model::FIXED_LIMITS;
@@ -19,13 +19,6 @@ const EXTRAS_BYTES_MAX: usize = FIXED_LIMITS.extras_bytes;
 /// Whether a record refers to this media.
 pub(crate) fn references_media(record: &Record, media: MediaId) -> bool {
     media_of(record.head.kind, &record.body).contains(&media)
-}
-
-/// The quote that a reply in a thread gets if it has none, so that clients without threads show what it answers. It has
-/// no text, because the reply may be visible to other users, and for longer, than the root.
-#[doc(hidden)]
-pub fn quote_of_root(root: SeqId, sender: UserId) -> Quote {
-    Quote { seq_id: root.0, sender: sender.0, preview: String::new() }
 }
 
 /// Validates a message's encoded extras (mentions, quote, preview and media). Called when the message's kind has the

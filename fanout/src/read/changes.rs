@@ -5,7 +5,7 @@
 //! - A current member sees a message's newest version, even if it was edited while they were not a member, unless it is
 //!   encrypted. A former member sees the version from when they last left.
 //! - Reaction counts are visible only to current members and watchers.
-//! - A watcher learns nothing of a message from before the opening, from a quote of it or from its reactions.
+//! - A watcher learns nothing of a message from before the opening from its reactions.
 //! - A reader who cannot see a message cannot learn its content from an edit or reaction record that refers to it.
 
 use std::collections::BTreeMap;
@@ -21,7 +21,6 @@ use skein_model::{Changes, ReactionCount};
 
 use crate::read::calls::close_unless_open;
 use crate::read::pages::RecordSource;
-use crate::read::quotes::{strip_quote_before, strip_stale_quotes};
 use crate::read::streams::{ended_streams, mark_interrupted};
 use crate::read::visibility::VisibleRecords;
 
@@ -30,7 +29,7 @@ use crate::read::visibility::VisibleRecords;
 pub(crate) struct ChangeSet {
     /// The edits and reactions of each message, in ascending seq_id order.
     messages: Vec<VisibleChanges>,
-    /// Records which of the conversation's messages have been removed.
+    /// The conversation's optional state, which has its open call.
     upkeep: Option<Arc<Upkeep>>,
     /// The streamed messages that are no longer open. One without a visible edit is shown as interrupted.
     ended_streams: Vec<SeqId>,
@@ -79,9 +78,9 @@ impl ChangeSet {
         ChangeSet { messages, upkeep: Some(upkeep), ended_streams, watched_from }
     }
 
-    /// Replaces each message's content with its newest edit, removes quotes of removed messages, and returns each
-    /// message's edit and reaction details. Edits can make a page of messages much larger than when it was selected, so
-    /// the page is truncated after `bytes_max` bytes.
+    /// Replaces each message's content with its newest edit, and returns each message's edit and reaction details.
+    /// Edits can make a page of messages much larger than when it was selected, so the page is truncated after
+    /// `bytes_max` bytes.
     pub async fn fold(
         self,
         source: &impl RecordSource,
@@ -108,7 +107,6 @@ impl ChangeSet {
             fitting += 1;
         }
         records.truncate(fitting);
-        strip_stale_quotes(source, records, self.upkeep.as_deref()).await?;
         if let Some(first) = self.watched_from {
             strip_what_precedes_opening(records, first);
         }
@@ -200,9 +198,8 @@ pub(crate) fn strip_changes_to_hidden_messages(records: &mut [Record], visible: 
 
 /// Strips what a watcher's records, which begin at `first`, say about earlier messages. A former member has seen some of
 /// those, but not what became of them.
-pub(crate) fn strip_what_precedes_opening(records: &mut [Record], first: SeqId) {
+fn strip_what_precedes_opening(records: &mut [Record], first: SeqId) {
     for record in records.iter_mut().filter(|record| record.head.seq >= first) {
-        strip_quote_before(record, first);
         let is_reaction = record.head.kind == RecordKind::REACTED;
         if is_reaction && changed_by(record.head.kind, &record.body).is_some_and(|seq| seq < first) {
             strip_content(record);

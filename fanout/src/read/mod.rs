@@ -1,7 +1,7 @@
 //! Reads a conversation on behalf of one member. Used by both the request services and live delivery (`tail`).
 //!
 //! `visibility`, `expiry` and `lasting_changes` determine which records the member may see, and `pages` reads those
-//! records. `changes` and `quotes` then apply later edits, reactions and removals to them, and `threads`
+//! records. `changes` then applies later edits and reactions to them, `quotes` builds their quotes, and `threads`
 //! lists and counts replies. `summary`, `newest` and `unread` build the member's row in the conversation list, and
 //! `activity` decides who sees the member's receipts. `blocks` and `unwritten` hold the rules for blocked users and for
 //! 1:1 conversations without a message. `directory` lists the conversations stored in segment files.

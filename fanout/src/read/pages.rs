@@ -10,6 +10,7 @@ use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::StateView;
 use sequencer::{BucketOwner, Record, Result, Shard};
 
+use crate::read::quotes::QuotedVersion;
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
 /// A source of records: a local replica, a shard on any node, or a list in tests.
@@ -45,13 +46,13 @@ pub(crate) trait RecordSource: Sync {
         std::future::ready(Err(error))
     }
 
-    /// Returns those of `seqs` that were recalled or trimmed. It is called only for recalls that are stored in pages,
-    /// which a source without a shard's state does not have.
-    fn removed_among(
+    /// Returns the newest version that a reader sees of each of `messages`, and leaves out those that they do not see. A
+    /// source without a shard's state shows none.
+    fn quoted_versions(
         &self,
-        _conversation: ConversationId,
-        _seqs: &[SeqId],
-    ) -> impl Future<Output = Result<Vec<SeqId>>> + Send {
+        _of: (ConversationId, UserId),
+        _messages: &[SeqId],
+    ) -> impl Future<Output = Result<Vec<QuotedVersion>>> + Send {
         std::future::ready(Ok(Vec::new()))
     }
 
@@ -102,8 +103,9 @@ impl RecordSource for Shard {
         Shard::own_or_removed(self, conversation, (span.first, span.last), reader).await
     }
 
-    async fn removed_among(&self, conversation: ConversationId, seqs: &[SeqId]) -> Result<Vec<SeqId>> {
-        self.look(|state, _| removed_among(state, conversation, seqs)).await
+    async fn quoted_versions(&self, of: (ConversationId, UserId), messages: &[SeqId]) -> Result<Vec<QuotedVersion>> {
+        let now = Shard::now(self);
+        self.look(|state, _| quoted_versions(state, of, messages, now)).await
     }
 
     fn now(&self) -> TimeMs {
@@ -143,8 +145,9 @@ impl RecordSource for BucketOwner<'_> {
         self.own_or_removed(conversation, (span.first, span.last), reader).await
     }
 
-    async fn removed_among(&self, conversation: ConversationId, seqs: &[SeqId]) -> Result<Vec<SeqId>> {
-        self.look(|state| removed_among(state, conversation, seqs)).await
+    async fn quoted_versions(&self, of: (ConversationId, UserId), messages: &[SeqId]) -> Result<Vec<QuotedVersion>> {
+        let now = BucketOwner::now(*self);
+        self.look(|state| quoted_versions(state, of, messages, now)).await
     }
 
     fn now(&self) -> TimeMs {
@@ -152,8 +155,13 @@ impl RecordSource for BucketOwner<'_> {
     }
 }
 
-fn removed_among(state: &StateView<'_>, conversation: ConversationId, seqs: &[SeqId]) -> Vec<SeqId> {
-    seqs.iter().copied().filter(|seq| state.has_removed(conversation, *seq)).collect()
+fn quoted_versions(
+    state: &StateView<'_>,
+    of: (ConversationId, UserId),
+    messages: &[SeqId],
+    now: TimeMs,
+) -> Vec<QuotedVersion> {
+    messages.iter().filter_map(|message| QuotedVersion::seen_by(state, of, *message, now)).collect()
 }
 
 /// The number of records and bytes that may still be read for a page.

@@ -1,123 +1,179 @@
-//! Removes the quoted text from a reply if the quoted message was recalled, trimmed or has expired. The reference to
-//! that message remains.
+//! Builds the quote of a reply from the quoted message, as that is now and as the reader sees it.
 //!
-//! Invariants: the log stores a reply as it was sent, including the quoted text. If the quoted message has been
-//! recalled, trimmed or has expired, the quote is removed each time the reply is read. Only a read has the
-//! conversation's current state available. The rest of the reply is unchanged.
+//! Invariants: only the seq_id of a stored quote is ever served. Its sender and text are ignored, because the reply's
+//! sender chose them. The rest of the reply is unchanged.
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use logstore::id::{SeqId, TimeMs};
-use logstore::{Lifetime, RecordKind};
+use logstore::id::{ConversationId, SeqId, TimeMs, UserId};
+use logstore::{BodyPlace, RecordKind};
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, message, skip_field};
-use sequencer::state::{EditBody, StateView, Upkeep};
-use sequencer::{Record, Shard};
+use sequencer::Record;
+use sequencer::state::{ChangesRow, EditBody, StateView, changed_by};
 
-use crate::extras::{Quote, join, split};
-use crate::read::pages::RecordSource;
+use crate::extras::{Extras, Quote, join, split};
+use crate::read::pages::{RecordSource, record_at};
+use crate::scheduling::concurrent::try_concurrently;
 
-/// The field number of [`Extras::reply_to`](crate::Extras::reply_to).
+/// The field number of [`Extras::reply_to`].
 const REPLY_TO_FIELD_NUMBER: u32 = 4;
 
-/// A message's optional metadata (its `Extras`, such as mentions and a quote), reduced to the quote field. Decoding
-/// this type allocates nothing for the other fields.
+/// A view of [`Extras`] that has only the quote. Decoding it allocates nothing for the other fields.
 #[derive(Clone, PartialEq, Eq, Message)]
-struct QuoteOnlyExtras {
+struct QuoteField {
     #[prost(message, optional, tag = "4")]
     reply_to: Option<Quote>,
 }
 
-/// Removes the quoted text from replies to messages that no longer exist. `upkeep` is that of the records' conversation.
-pub(crate) async fn strip_stale_quotes(
-    source: &impl RecordSource,
-    answers: &mut [Record],
-    upkeep: Option<&Upkeep>,
-) -> sequencer::Result<()> {
-    let Some(upkeep) = upkeep else { return Ok(()) };
-    let mut paged = Vec::new();
-    if let Some(set) = upkeep.paged_recalls {
-        paged.extend(answers.iter().filter_map(quoted_seq).filter(|seq| set.may_hold(*seq)));
-    }
-    if !paged.is_empty() {
-        paged = Box::pin(source.removed_among(answers[0].head.conversation, &paged)).await?;
-    }
-    strip_quotes_of_gone_messages(answers, upkeep, &paged, || source.now());
-    Ok(())
+/// One version of a quoted message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct QuotedVersion {
+    pub message: SeqId,
+    /// The edit that holds the content, if there is one.
+    pub edit: Option<SeqId>,
 }
 
-/// `paged` lists the quoted messages whose recall is stored in a page. `now` is called only if the conversation has
-/// disappearing messages.
-fn strip_quotes_of_gone_messages<'a>(
-    answers: impl IntoIterator<Item = &'a mut Record>,
-    upkeep: &Upkeep,
-    paged: &[SeqId],
-    now: impl FnOnce() -> TimeMs,
-) {
-    let now = if upkeep.lifetimes.is_empty() { TimeMs(0) } else { now() };
-    for answer in answers {
-        // Use the reply's timestamp to check whether the quoted message has expired. The quoted message is older than
-        // the reply, so this can only overestimate its expiry time. If it has expired by this estimate, it has
-        // certainly expired.
-        let time = answer.head.time;
-        let is_gone = |seq| {
-            upkeep.has_removed(seq) || paged.contains(&seq) || Lifetime::is_over(&upkeep.lifetimes, seq, time, now)
+impl QuotedVersion {
+    /// The newest version of a message that `reader` sees. `None` if they do not see the message.
+    pub fn seen_by(
+        state: &StateView<'_>,
+        (conversation, reader): (ConversationId, UserId),
+        message: SeqId,
+        now: TimeMs,
+    ) -> Option<QuotedVersion> {
+        let (row, viewer) = (state.conversation(conversation)?, state.viewer(conversation, reader, now)?);
+        let is_hidden = || {
+            viewer.hidden().contains(&message) || !state.paged_hidden(conversation, reader, message, message).is_empty()
         };
-        if let Some(body) = without_quoted_text(answer.head.kind, &answer.body, &is_gone) {
-            answer.body = body;
+        if message < row.floor().before || !viewer.sees(message) || is_hidden() {
+            return None;
+        }
+        let may_have_changed = row.upkeep.as_ref().is_some_and(|upkeep| upkeep.may_have_changed(message));
+        let changed = may_have_changed.then(|| state.changes(conversation, ChangesRow::page_of(message))?.get(message));
+        let edit = changed.flatten().and_then(|changed| changed.edits.iter().rfind(|edit| viewer.sees_edit(**edit)));
+        Some(QuotedVersion { message, edit: edit.copied() })
+    }
+
+    /// Reads the quote of this version. Damage to the quoted message costs the reply only its quote's sender and text.
+    pub async fn read(self, source: &impl RecordSource, conversation: ConversationId) -> sequencer::Result<Quote> {
+        match self.read_unless_gone(source, conversation).await {
+            Err(error) if error.is_damage() => {
+                tracing::error!(%error, "cannot read a quoted message; serving the reply without the quoted text");
+                Ok(Quote::of(self.message))
+            }
+            read => Ok(read?.unwrap_or_else(|| Quote::of(self.message))),
         }
     }
-}
 
-/// Removes the quoted text and its author from a reply to a message before `first`.
-pub(super) fn strip_quote_before(answer: &mut Record, first: SeqId) {
-    let bare = |quote: Quote| (quote.seq_id < first.0).then(|| Quote { seq_id: quote.seq_id, ..Quote::default() });
-    if let Some(body) = with_changed_quote(answer.head.kind, &answer.body, &bare) {
-        answer.body = body;
+    async fn read_unless_gone(
+        self,
+        source: &impl RecordSource,
+        conversation: ConversationId,
+    ) -> sequencer::Result<Option<Quote>> {
+        let is_quotable = |Record { head, .. }: &Record| {
+            head.seq == self.message && head.kind.is_message() && !head.has_expired(source.now())
+        };
+        let Some(message) = record_at(source, conversation, self.message).await?.filter(is_quotable) else {
+            return Ok(None);
+        };
+        let preview = match self.edit {
+            _ if message.head.body == BodyPlace::Removed => String::new(),
+            None => excerpt_of(message.head.kind, &message.body),
+            Some(edit) => {
+                let found = record_at(source, conversation, edit).await?;
+                let edit = found.as_ref().and_then(|found| EditBody::decode(&found.body));
+                edit.map(|edit| excerpt_of(edit.kind, edit.content)).unwrap_or_default()
+            }
+        };
+        Ok(Some(Quote { seq_id: self.message.0, sender: message.head.sender.0, preview }))
     }
 }
 
-/// Like `strip_stale_quotes`, for records that may belong to different conversations of one shard.
-pub(crate) async fn strip_stale_quotes_in_shard(shard: &Shard, records: &mut [Record]) -> sequencer::Result<()> {
-    let upkeep = |state: &StateView<'_>, record: &Record| state.conversation(record.head.conversation)?.upkeep.clone();
-    let all = shard.look(|state, _| records.iter().map(|record| upkeep(state, record)).collect::<Vec<_>>()).await?;
-    for (record, upkeep) in records.iter_mut().zip(all) {
-        strip_stale_quotes(shard, std::slice::from_mut(record), upkeep.as_deref()).await?;
+/// Gives the replies among `records` the quotes that `reader` may see. Reads nothing if there is no reply.
+pub(crate) async fn fill_quotes(
+    source: &impl RecordSource,
+    reader: UserId,
+    records: &mut [Record],
+) -> sequencer::Result<()> {
+    let mut replies: BTreeMap<ConversationId, Vec<&mut Record>> = BTreeMap::new();
+    for record in records {
+        if stored_quote(record.head.kind, &record.body).is_some() {
+            replies.entry(record.head.conversation).or_default().push(record);
+        }
+    }
+    for (conversation, replies) in replies {
+        Box::pin(fill_in_conversation(source, (conversation, reader), replies)).await?;
     }
     Ok(())
 }
 
-/// The message whose text a message or an edit quotes.
-fn quoted_seq(record: &Record) -> Option<SeqId> {
-    let (kind, body) = match record.head.kind {
-        RecordKind::EDIT => EditBody::decode(&record.body).map(|edit| (edit.kind, edit.content))?,
-        kind => (kind, &record.body[..]),
-    };
-    let quote = QuoteOnlyExtras::decode(split(kind, body).0).ok()?.reply_to?;
-    (!quote.preview.is_empty()).then_some(SeqId(quote.seq_id))
-}
-
-/// If the body quotes a message that was removed, returns the body without the quoted text. Returns `None` if the body
-/// needs no change.
-fn without_quoted_text(kind: RecordKind, body: &[u8], is_gone: &dyn Fn(SeqId) -> bool) -> Option<Bytes> {
-    let without_text = |quote: Quote| {
-        (!quote.preview.is_empty() && is_gone(SeqId(quote.seq_id))).then(|| Quote { preview: String::new(), ..quote })
-    };
-    with_changed_quote(kind, body, &without_text)
-}
-
-/// Returns the body with the quote that `change` makes of its own, or `None` if there is none.
-fn with_changed_quote(kind: RecordKind, body: &[u8], change: &dyn Fn(Quote) -> Option<Quote>) -> Option<Bytes> {
-    if kind == RecordKind::EDIT {
-        let edit = EditBody::decode(body)?;
-        let content = with_changed_quote(edit.kind, edit.content, change)?;
-        return Some(EditBody { seq: edit.seq, kind: edit.kind, content: &content }.encode());
+async fn fill_in_conversation(
+    source: &impl RecordSource,
+    (conversation, reader): (ConversationId, UserId),
+    replies: Vec<&mut Record>,
+) -> sequencer::Result<()> {
+    let quoted_by = |reply: &Record| quoted_message(reply.head.seq, reply.head.kind, &reply.body);
+    let quoted = Vec::from_iter(BTreeSet::from_iter(replies.iter().filter_map(|reply| quoted_by(reply))));
+    let versions = source.quoted_versions((conversation, reader), &quoted).await?;
+    let reads = Vec::from_iter(versions.into_iter().map(|version| version.read(source, conversation)));
+    let quotes = try_concurrently(reads).await?;
+    for reply in replies {
+        let body = match quoted_by(reply).and_then(|seq| quotes.iter().find(|quote| quote.seq_id == seq.0)) {
+            Some(quote) => with_quote(reply.head.kind, &reply.body, quote),
+            None => with_bare_quote(reply.head.kind, &reply.body),
+        };
+        if let Some(body) = body {
+            reply.body = body;
+        }
     }
-    let (extras, content) = split(kind, body);
-    let quote = change(QuoteOnlyExtras::decode(extras).ok()?.reply_to?)?;
-    Some(join(&replace_quote(extras, &quote)?, content))
+    Ok(())
 }
 
-/// Replaces the quote in a message's encoded metadata (`extras`). Fields that this version does not know are preserved.
+/// Whether a record of this kind can have a quote.
+#[inline]
+pub(crate) fn may_quote(kind: RecordKind) -> bool {
+    kind.has_extras() || kind == RecordKind::EDIT
+}
+
+/// The message that the record `seq` quotes. Only an earlier message can be quoted.
+pub(crate) fn quoted_message(seq: SeqId, kind: RecordKind, body: &[u8]) -> Option<SeqId> {
+    let quoted = SeqId(stored_quote(kind, body)?.seq_id);
+    (quoted < changed_by(kind, body).unwrap_or(seq)).then_some(quoted)
+}
+
+/// The quote in the body of a message or an edit.
+pub(crate) fn stored_quote(kind: RecordKind, body: &[u8]) -> Option<Quote> {
+    let (kind, body) = match kind {
+        _ if !may_quote(kind) => return None,
+        RecordKind::EDIT => EditBody::decode(body).map(|edit| (edit.kind, edit.content))?,
+        kind => (kind, body),
+    };
+    QuoteField::decode(split(kind, body).0).ok()?.reply_to
+}
+
+/// Returns the body with only the seq_id of its quote. `None` if it has no more than that.
+pub(crate) fn with_bare_quote(kind: RecordKind, body: &[u8]) -> Option<Bytes> {
+    let stored = stored_quote(kind, body)?;
+    let bare = Quote::of(SeqId(stored.seq_id));
+    if stored == bare { None } else { with_quote(kind, body, &bare) }
+}
+
+/// Returns the body of a reply, or of an edit of one, with another quote. `None` if the body is malformed.
+pub(crate) fn with_quote(kind: RecordKind, body: &[u8], quote: &Quote) -> Option<Bytes> {
+    let replace = |kind: RecordKind, body: &[u8]| {
+        let (extras, content) = split(kind, body);
+        Some(join(&replace_quote(extras, quote)?, content))
+    };
+    if kind != RecordKind::EDIT {
+        return replace(kind, body);
+    }
+    let edit = EditBody::decode(body)?;
+    Some(EditBody { seq: edit.seq, kind: edit.kind, content: &replace(edit.kind, edit.content)? }.encode())
+}
+
+/// Replaces the quote in encoded extras. Fields that this version does not know are preserved.
 fn replace_quote(extras: &[u8], quote: &Quote) -> Option<BytesMut> {
     let (mut written, mut rest) = (BytesMut::with_capacity(extras.len()), extras);
     while !rest.is_empty() {
@@ -132,63 +188,40 @@ fn replace_quote(extras: &[u8], quote: &Quote) -> Option<BytesMut> {
     Some(written)
 }
 
+fn excerpt_of(kind: RecordKind, body: &[u8]) -> String {
+    Quote::excerpt(kind, &Extras::of(kind, body), split(kind, body).1)
+}
+
 #[cfg(test)]
 mod tests {
-    use logstore::id::{ConversationId, UserId};
     use proptest::prelude::*;
 
     use super::*;
-    use crate::Extras;
-    use crate::read::pages::tests::record;
 
-    fn reply_extras(preview: &str) -> Extras {
-        let reply_to = Some(Quote { seq_id: 7, sender: 3, preview: preview.into() });
-        Extras {
-            preview: "no".into(),
-            mentions: vec![5, 6],
-            mentions_all: true,
-            reply_to,
-            media: vec![9],
-            extra: "{}".into(),
-            stream: 0,
-        }
+    fn reply_extras(quote: Quote) -> Extras {
+        Extras { preview: "no".into(), mentions: vec![5, 6], reply_to: Some(quote), ..Extras::default() }
     }
 
     #[test]
-    fn a_reply_to_a_removed_message_keeps_the_reference_but_not_the_quote() {
+    fn a_bare_quote_keeps_the_seq_id_and_the_rest_of_the_reply() {
         // The extras end with an unknown field, as a newer version might write.
         let kind = RecordKind::TEXT.with_extras();
-        let extras = [&reply_extras("a secret").encode_to_vec()[..], &[0xfa, 0x01, 2, b'h', b'i']].concat();
-        let body = join(&extras, b"never");
-        let told = without_quoted_text(kind, &body, &|seq| seq == SeqId(7)).unwrap();
-        let (said, content) = split(kind, &told);
-        assert_eq!((Extras::decode(said).unwrap(), content), (reply_extras(""), &b"never"[..]));
-        assert!(said.windows(2).any(|two| two == b"hi") && !said.windows(6).any(|six| six == b"secret"));
+        let sent = reply_extras(Quote { seq_id: 7, sender: 3, preview: "a secret".into() });
+        let body = join(&[&sent.encode_to_vec()[..], &[0xfa, 0x01, 2, b'h', b'i']].concat(), b"never");
+        let bare = with_bare_quote(kind, &body).unwrap();
+        let (extras, content) = split(kind, &bare);
+        assert_eq!((Extras::decode(extras).unwrap(), content), (reply_extras(Quote::of(SeqId(7))), &b"never"[..]));
+        assert!(extras.windows(2).any(|two| two == b"hi") && !extras.windows(6).any(|six| six == b"secret"));
 
         let edit = |content: &[u8]| EditBody { seq: SeqId(8), kind, content }.encode();
-        assert_eq!(without_quoted_text(RecordKind::EDIT, &edit(&body), &|_| true), Some(edit(&told)));
-        assert_eq!(without_quoted_text(kind, &body, &|_| false), None);
-        assert_eq!(without_quoted_text(kind, &told, &|_| true), None);
-    }
-
-    #[test]
-    fn a_quote_disappears_when_its_message_expires() {
-        let mut told = record(ConversationId::group(1), 9, UserId(2), 0);
-        told.head.kind = RecordKind::TEXT.with_extras();
-        told.body = join(&reply_extras("a secret").encode_to_vec(), b"never");
-        let lifetimes = [(5, 100), (9, 0)].map(|(from, ms)| Lifetime { from: SeqId(from), ms }).to_vec();
-        let upkeep = Upkeep { lifetimes, ..Upkeep::default() };
-        let left = [108, 109].map(|now| {
-            strip_quotes_of_gone_messages([&mut told], &upkeep, &[], || TimeMs(now));
-            Extras::of(told.head.kind, &told.body)
-        });
-        assert_eq!(left, [reply_extras("a secret"), reply_extras("")]);
+        assert_eq!(with_bare_quote(RecordKind::EDIT, &edit(&body)), Some(edit(&bare)));
+        assert_eq!(with_bare_quote(kind, &bare), None);
     }
 
     proptest! {
         #[test]
         fn arbitrary_reply_bodies_never_cause_a_panic(kind: u8, body: Vec<u8>) {
-            let _ = without_quoted_text(RecordKind(kind), &body, &|_| true);
+            let _ = (with_bare_quote(RecordKind(kind), &body), excerpt_of(RecordKind(kind), &body));
         }
     }
 }

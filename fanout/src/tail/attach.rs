@@ -22,7 +22,7 @@ use crate::read::blocks::BlockedUsers;
 use crate::read::changes::strip_changes_to_hidden_messages;
 use crate::read::newest::SortTimeSearch;
 use crate::read::pages::{ReadBudget, RecordSource, read_newest_records};
-use crate::read::quotes::strip_stale_quotes;
+use crate::read::quotes::fill_quotes;
 use crate::read::summary;
 use crate::read::summary::ConversationSummary;
 use crate::read::summary::SummaryWithoutUnreadCounts;
@@ -177,6 +177,7 @@ impl SubscriptionSnapshot {
                 };
             in_this_turn += 1 + records.len();
             records.retain(|record| record.head.index > cursor);
+            fill_quotes(source, user, &mut records).await?;
             attachment.records.extend(records);
         }
         Ok(attachment)
@@ -271,8 +272,6 @@ struct Backlog {
     floor: SeqId,
     /// Whether the records after the cursor may include older ones that have already been moved to segment files.
     also_sealed: bool,
-    /// The conversation's record of which of its messages have been removed.
-    upkeep: Option<Arc<Upkeep>>,
 }
 
 impl Backlog {
@@ -284,10 +283,9 @@ impl Backlog {
     ) -> Backlog {
         let first = held.first_above(conversation, cursor);
         let oldest = held.bounds(conversation).map(|(oldest, _)| oldest);
-        let upkeep = row.upkeep.clone();
         let floor =
-            upkeep.as_deref().and_then(|upkeep| rejoin_after_changed_message(member, upkeep)).unwrap_or_default();
-        Backlog { first, floor, also_sealed: first == oldest && oldest != Some(SeqId(1)), upkeep }
+            row.upkeep.as_deref().and_then(|upkeep| rejoin_after_changed_message(member, upkeep)).unwrap_or_default();
+        Backlog { first, floor, also_sealed: first == oldest && oldest != Some(SeqId(1)) }
     }
 
     /// Returns the ranges of missed records that a member may see. For records in segment files, a range may start
@@ -331,6 +329,5 @@ async fn read_missed_records(
     let mut records = read_newest_records(source, of.0, &backlog, budget).await?;
     records.reverse();
     strip_changes_to_hidden_messages(&mut records, of.1);
-    strip_stale_quotes(source, &mut records, missed.upkeep.as_deref()).await?;
     Ok(records)
 }

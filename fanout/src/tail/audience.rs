@@ -232,6 +232,21 @@ impl ShardSubscribers {
         self.groups.get(group).map_or(&[][..], GroupSubscribers::as_slice)
     }
 
+    /// Returns the subscribed members of a group or a 1:1 conversation, each with the seq_id from which they receive its
+    /// records.
+    pub fn members_with_joins(&self, conversation: ConversationId) -> Vec<(UserId, SeqId)> {
+        let Some(ConversationName::Direct(low, high)) = conversation.name() else {
+            return self.subscribers(conversation).iter().map(|member| (member.user, member.join)).collect();
+        };
+        let users = std::iter::once(low).chain((high != low).then_some(high));
+        users.filter(|user| self.has(*user)).map(|user| (user, SeqId(0))).collect()
+    }
+
+    /// Like [`ShardSubscribers::members_with_joins`], without the seq_ids.
+    pub fn subscribed_members(&self, conversation: ConversationId) -> Vec<UserId> {
+        self.members_with_joins(conversation).into_iter().map(|(user, _)| user).collect()
+    }
+
     /// Calls the callback `hear` for each connection of the users who joined the conversation after seq_id `after` and
     /// who receive the record with seq_id `upto`.
     pub fn for_each_later_joiner(

@@ -155,8 +155,12 @@ async fn dispatch_batch(
     let is_heard = !tail.hub.lock().is_empty();
     // Skip reading the privacy restrictions if nobody is subscribed. A connection that subscribes after the check above
     // gets this log entry in its subscription response, not through live delivery.
-    let privacy =
-        if is_heard { RecipientRestrictions::of(tail, batch).await? } else { RecipientRestrictions::default() };
+    let members = |conversation| tail.hub.lock().audience().subscribed_members(conversation);
+    let privacy = if is_heard {
+        RecipientRestrictions::of(tail, batch, &members).await?
+    } else {
+        RecipientRestrictions::default()
+    };
     let deliveries = tail.hub.lock().dispatch_with_privacy(batch, &privacy);
     send_to_gateways(deliveries, sinks);
     remote_receipts.queue(privacy.remote_receipts, None);

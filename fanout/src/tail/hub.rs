@@ -117,18 +117,11 @@ impl Hub {
         if self.audience.is_empty() {
             return Deliveries::new();
         }
-        let mut out = DeliveryBuilder { shard: self.shard, batch, deliveries: ByGateway::default() };
-        let mut previous = None;
+        let delivered = privacy.quoted.as_ref().map_or(batch, |quoted| &quoted.batch);
+        let mut out = DeliveryBuilder { shard: self.shard, batch: delivered, deliveries: ByGateway::default() };
+        let (mut previous, is_restricted) = (None, privacy.restricts_records());
         for (position, record) in batch.applied.records.iter().enumerate() {
-            if privacy.sender_only.binary_search(&position).is_ok() {
-                self.audience.for_each_user_connection(record.head.sender, &mut |l| {
-                    out.add_record_recipient(position as u32, false, l)
-                });
-                previous = None;
-                continue;
-            }
-            if privacy.has_blocked_mention(position) {
-                self.dispatch_without_blocked_mentions(position, record, privacy, &mut out);
+            if is_restricted && self.dispatch_if_restricted(position, record, privacy, &mut out) {
                 previous = None;
                 continue;
             }
@@ -236,24 +229,42 @@ impl Hub {
         listeners.into_list()
     }
 
-    /// Dispatches a group message to two sets of recipients separately: the members who have blocked its sender, and
-    /// everyone else. The message's mentions are ignored for the members who have blocked the sender.
-    fn dispatch_without_blocked_mentions(
+    /// Dispatches a record unless all members of its conversation get it in the same form. Returns whether it did so.
+    #[inline(never)]
+    fn dispatch_if_restricted(
         &self,
         position: usize,
-        CommittedRecord { head, .. }: &CommittedRecord,
+        record: &CommittedRecord,
         privacy: &RecipientRestrictions,
         out: &mut DeliveryBuilder,
-    ) {
-        for ignores_mentions in [false, true] {
-            let target = Target { record: position as u32, to: 0..0, is_veiled: false, ignores_mentions };
-            let is_in = |user| privacy.blocked_mentions.binary_search(&(position, user)).is_ok() == ignores_mentions;
-            let members = self.audience.subscribers(head.conversation).iter();
-            let members = members.filter(|member| member.join <= head.seq && is_in(member.user));
-            members
-                .flat_map(|member| &member.listeners)
-                .for_each(|listener| out.add_target_recipient(&target, *listener));
+    ) -> bool {
+        let head = &record.head;
+        if privacy.sender_only.binary_search(&position).is_ok() {
+            let mut add = |listener| out.add_record_recipient(position as u32, false, listener);
+            self.audience.for_each_user_connection(head.sender, &mut add);
+            return true;
         }
+        let reply = privacy.quoted.as_ref().and_then(|quoted| quoted.reply_at(position));
+        if reply.is_none() && !privacy.has_blocked_mention(position) {
+            return false;
+        }
+        let message = changed_by(head.kind, record.body(&out.batch.payload)).unwrap_or(head.seq);
+        let form_for = |(user, join): (UserId, SeqId)| {
+            let bare = reply.filter(|reply| !reply.shows_quote_to(user)).map(|reply| reply.bare_position);
+            let ignores_mentions = privacy.blocked_mentions.binary_search(&(position, user)).is_ok();
+            (join <= head.seq).then_some((bare, ignores_mentions, join > message, user))
+        };
+        let mut forms =
+            Vec::from_iter(self.audience.members_with_joins(head.conversation).into_iter().filter_map(form_for));
+        if forms.iter().all(|(bare, ignores_mentions, ..)| bare.is_none() && !ignores_mentions) {
+            return false;
+        }
+        forms.sort_unstable();
+        for (bare, ignores_mentions, is_veiled, user) in forms {
+            let target = Target { record: bare.unwrap_or(position as u32), to: 0..0, is_veiled, ignores_mentions };
+            self.audience.for_each_user_connection(user, &mut |listener| out.add_target_recipient(&target, listener));
+        }
+        true
     }
 
     /// Addresses the record at `position` to the members who can see the seq_id `seen`.

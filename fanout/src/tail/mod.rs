@@ -34,6 +34,7 @@ mod pieces;
 mod prefetch_map;
 mod presence;
 mod privacy;
+mod quotes;
 mod remote_receipts;
 mod replicas;
 mod resume;
@@ -129,7 +130,7 @@ pub struct Attachment {
 pub struct Delivery {
     /// The shard.
     pub shard: ShardId,
-    /// The applied log entry and its records.
+    /// The applied log entry and its records. If it has replies, this is a copy with their quotes.
     pub batch: Arc<TailBatch>,
     /// The records to deliver. Each identifies its recipients by an index range in the `connections` field.
     pub targets: Vec<Target>,

@@ -10,9 +10,11 @@ use sequencer::{CommittedRecord, CursorMoved, Sequencer, TailBatch};
 use smallvec::{SmallVec, smallvec};
 
 use super::attach::is_group;
+use super::quotes::QuotedEntry;
 use super::{ShardTail, blocked_mentions};
 use crate::read::activity::is_activity_pushed;
 use crate::read::blocks::BlockedUsers;
+use crate::read::quotes::may_quote;
 use crate::read::summary::peer_of;
 use crate::read::unwritten::is_shown_to;
 
@@ -29,6 +31,8 @@ pub(super) struct RecipientRestrictions {
     /// The recipients who have blocked the sender of a message that mentions them or replies to them. Each pair is (the
     /// message's index in the log entry, the recipient). The pairs are in ascending order.
     pub blocked_mentions: Vec<(usize, UserId)>,
+    /// The entry with the quotes of its replies, if it has any.
+    pub quoted: Option<Box<QuotedEntry>>,
 }
 
 impl RecipientRestrictions {
@@ -37,16 +41,29 @@ impl RecipientRestrictions {
     ///
     /// Returns `None` once the shard is retired, because it then refuses the lookups. Neither this entry nor a later one
     /// may be delivered: the devices get them when they catch up with the children.
-    pub async fn of(tail: &ShardTail, batch: &TailBatch) -> Option<RecipientRestrictions> {
+    ///
+    /// `members` lists the subscribed members of a conversation.
+    pub async fn of(
+        tail: &ShardTail,
+        batch: &TailBatch,
+        members: &(dyn Fn(ConversationId) -> Vec<UserId> + Sync),
+    ) -> Option<RecipientRestrictions> {
         let (receipts, remote_receipts) = receipt_restrictions(tail, &batch.applied.cursors).await;
         let sender_only = find_sender_only_records(tail, &batch.applied.records).await;
-        let blocked_mentions = blocked_mentions::find_blocked_mentions(tail, batch).await;
-        (!tail.shard.is_retired()).then_some(RecipientRestrictions {
-            receipts,
-            remote_receipts,
-            sender_only,
-            blocked_mentions,
-        })
+        let mut found = RecipientRestrictions { receipts, remote_receipts, sender_only, ..Default::default() };
+        if batch.applied.records.iter().any(|record| may_quote(record.head.kind)) {
+            found.quoted = Box::pin(QuotedEntry::of(&tail.shard, batch, members)).await.map(Box::new);
+            let (count, delivered) = (batch.applied.records.len(), found.quoted.as_ref().map_or(batch, |q| &*q.batch));
+            let mut blocked = blocked_mentions::find_blocked_mentions(tail, delivered).await;
+            blocked.retain(|(position, _)| *position < count);
+            found.blocked_mentions = blocked;
+        }
+        (!tail.shard.is_retired()).then_some(found)
+    }
+
+    /// Whether some record does not go to all members of its conversation in the same form.
+    pub fn restricts_records(&self) -> bool {
+        !self.sender_only.is_empty() || !self.blocked_mentions.is_empty() || self.quoted.is_some()
     }
 
     /// Whether the message at `position` mentions or replies to anyone who has blocked its sender.

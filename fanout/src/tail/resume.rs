@@ -215,7 +215,8 @@ impl ResumingConnections {
                     return Err(MissedEntries(upto));
                 }
                 if !self.hub.is_empty() {
-                    let privacy = RecipientRestrictions::of(tail, entry).await.ok_or(MissedEntries(upto))?;
+                    let members = |conversation| self.hub.audience().subscribed_members(conversation);
+                    let privacy = RecipientRestrictions::of(tail, entry, &members).await.ok_or(MissedEntries(upto))?;
                     send_to_gateways(self.hub.dispatch_with_privacy(entry, &privacy), sinks);
                     self.missed_receipts.extend(privacy.remote_receipts);
                 }

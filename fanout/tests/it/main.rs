@@ -30,6 +30,7 @@ mod place_index;
 mod placement;
 mod privacy;
 mod pushes;
+mod quotes;
 mod rates;
 mod receipts;
 mod removals;

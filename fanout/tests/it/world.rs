@@ -344,6 +344,7 @@ struct DeliveredRecord {
     index: LogIndex,
     conversation: ConversationId,
     seq: SeqId,
+    quote: Option<Quote>,
 }
 
 /// For each connection and shard, the log index at which catch-up ends and live delivery begins.
@@ -370,6 +371,12 @@ impl Sink {
         let records = self.records.lock();
         let of = records.iter().filter(|got| got.connection == connection).filter(above);
         of.map(|got| (got.conversation, got.seq)).collect()
+    }
+
+    /// The quote with which a connection has received a reply live.
+    pub fn quote_in(&self, connection: ConnectionId, reply: (ConversationId, SeqId)) -> Option<Quote> {
+        let records = self.records.lock();
+        records.iter().find(|got| got.connection == connection && (got.conversation, got.seq) == reply)?.quote.clone()
     }
 
     /// Takes the records delivered live to any connection since the last call, in log order within each shard.
@@ -410,8 +417,10 @@ impl TailSink for Sink {
             let head = &delivery.batch.applied.records[target.record as usize].head;
             let (conversation, seq) = (head.conversation, head.seq);
             let to = delivery.listeners(number);
-            let got = to.iter().map(|&connection| DeliveredRecord { connection, shard, index, conversation, seq });
-            self.records.lock().extend(got);
+            let quote = Extras::of(head.kind, &delivery.batch.body(target.record as usize)).reply_to;
+            let got =
+                |&connection| DeliveredRecord { connection, shard, index, conversation, seq, quote: quote.clone() };
+            self.records.lock().extend(to.iter().map(got));
         }
         record_per_connection(&delivery.receipts, &delivery.connections, &self.receipts);
         for (cursor, to) in &delivery.receipts {

@@ -567,7 +567,8 @@ async fn message_metadata_reaches_readers_and_settings_reach_only_the_owners_dev
     let row = told.rows.last().unwrap();
     assert_eq!((row.marks, row.visible_from, row.unread, row.mentions), (Some(marks), 2, 1, 1));
     let seen = laptop.history(&chat).await;
-    assert_eq!(seen.iter().map(|record| record.extras.clone()).collect::<Vec<_>>(), [Some(extras)]);
+    let of_cleared = Extras { reply_to: Some(Quote { seq_id: 1, ..Quote::default() }), ..extras };
+    assert_eq!(seen.iter().map(|record| record.extras.clone()).collect::<Vec<_>>(), [Some(of_cleared)]);
     assert_eq!(Raw::signed_in(&node, &ada.access_token).await.history(&chat).await.len(), 2);
     node.drain().await;
 }

@@ -245,9 +245,10 @@ async fn mentions_and_replies_are_delivered_even_in_passive_conversations() {
     let looks = proto::Hello { attach: true, bodies: true, interest: nowhere, ..hello(&ada.access_token) };
     let attached = async || Raw::connect(&node).await.attach_as(looks.clone()).await;
 
+    Raw::signed_in(&node, &ada.access_token).await.send_texts(&noise, &["well?"]).await;
     let (mut to_ada, mut told) = attached().await;
     let said = |text: &str, extras: Extras| proto::Outgoing { extras: Some(extras), ..text_message(&noise, text) };
-    let quote = Quote { seq_id: 1, sender: ada.user, ..Quote::default() };
+    let quote = Quote { seq_id: 2, ..Quote::default() };
     let messages = vec![
         text_message(&noise, "a"),
         said("ada!", Extras { mentions: vec![ada.user], ..Extras::default() }),
@@ -257,9 +258,9 @@ async fn mentions_and_replies_are_delivered_even_in_passive_conversations() {
     ];
     let sent: proto::SendReply =
         to_ben.call(Operation::Send, &proto::Send { messages, ..Default::default() }).await.unwrap();
-    assert_eq!(sent.seq_ids, [2, 3, 4, 5, 6]);
+    assert_eq!(sent.seq_ids, [3, 4, 5, 6, 7]);
     let mut head = proto::Head::default();
-    while head.seq_id < 6 {
+    while head.seq_id < 7 {
         let frame = to_ada.push().await;
         if frame.header.operation != Operation::Heads.number() {
             told.take(frame);
@@ -270,7 +271,7 @@ async fn mentions_and_replies_are_delivered_even_in_passive_conversations() {
             head = proto::Head { mentioned: head.mentioned || next.mentioned, ..next };
         }
     }
-    assert_eq!((head.ordinal, head.mentioned), (5, true));
+    assert_eq!((head.ordinal, head.mentioned), (6, true));
     assert_eq!(told.texts(&noise), ["ada!", "yes, ada"]);
 
     let (_, missed) = attached().await;
@@ -287,6 +288,7 @@ async fn a_blocked_users_mentions_and_replies_do_not_flag_the_conversation() {
     let (ada, ben, eve) = (register(&node, "ada").await, register(&node, "ben").await, register(&node, "eve").await);
     let mut to_ben = Raw::signed_in(&node, &ben.access_token).await;
     let noise = create_group(&mut to_ben, "noise", &[ada.user, eve.user]).await;
+    Raw::signed_in(&node, &ada.access_token).await.send_texts(&noise, &["well?"]).await;
     let passive = async |token: &str| {
         let interest = Some(proto::SetInterest { passive: true, except: Vec::new() });
         Raw::connect(&node).await.attach_as(proto::Hello { attach: true, interest, ..hello(token) }).await.0
@@ -294,7 +296,7 @@ async fn a_blocked_users_mentions_and_replies_do_not_flag_the_conversation() {
     let (mut to_ada, mut to_eve) = (passive(&ada.access_token).await, passive(&eve.access_token).await);
     to_ada.call::<proto::Contact>(Operation::Block, &proto::OfUser { user: ben.user }).await.unwrap();
 
-    let quote = Quote { seq_id: 1, sender: ada.user, ..Quote::default() };
+    let quote = Quote { seq_id: 2, ..Quote::default() };
     let extras = [
         Extras { mentions: vec![ada.user, eve.user], ..Extras::default() },
         Extras { mentions_all: true, ..Extras::default() },
@@ -303,10 +305,10 @@ async fn a_blocked_users_mentions_and_replies_do_not_flag_the_conversation() {
     let messages = extras.map(|extras| proto::Outgoing { extras: Some(extras), ..text_message(&noise, "you") }).into();
     let sent: proto::SendReply =
         to_ben.call(Operation::Send, &proto::Send { messages, ..Default::default() }).await.unwrap();
-    assert_eq!(sent.seq_ids, [2, 3, 4]);
+    assert_eq!(sent.seq_ids, [3, 4, 5]);
     for (raw, expected) in [(&mut to_ada, false), (&mut to_eve, true)] {
         let (mut seq_id, mut mentioned) = (0, false);
-        while seq_id < 4 {
+        while seq_id < 5 {
             let heads = next_push::<proto::Heads>(raw, Operation::Heads).await.heads;
             for head in heads.into_iter().filter(|head| head.conversation == noise) {
                 (seq_id, mentioned) = (head.seq_id, mentioned || head.mentioned);

@@ -110,6 +110,15 @@ pub(crate) fn body_without_copied_text(kind: RecordKind, body: &[u8], part: u64)
     }
 }
 
+/// Returns the body of a reply, or of an edit of one, without the text of its quote. `None` if it has no such text.
+pub fn without_quoted_text(kind: RecordKind, body: &[u8]) -> Option<Bytes> {
+    if kind != RecordKind::EDIT {
+        return kind.has_extras().then(|| without_quote(kind, body))?;
+    }
+    let edit = EditBody::decode(body)?;
+    Some(EditBody { content: &without_quote(edit.kind, edit.content)?, ..edit }.encode())
+}
+
 /// Replaces each text of a hidden group edit with its hash, by which an erasure of its author still finds the text in
 /// the group's rows. `None` if no text is left to replace.
 pub(super) fn group_edit_with_hashed_texts(body: &[u8]) -> Option<Bytes> {

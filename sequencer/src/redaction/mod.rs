@@ -8,6 +8,7 @@
 //! ```
 //!
 //! From format level 11, the same commands remove a moderator's texts, and the edits and reactions of removed messages.
+//! From level 12, a quote is stored without text, so the search finds quotes only in older data.
 //!
 //! Invariants: only the replicated log decides what a compaction drops, so the search for copies need not be
 //! deterministic. Redacting a record (removing copied text from it) gives the same result in any order and any number
@@ -29,6 +30,7 @@ use logstore::id::UserId;
 use crate::state::ErasedRow;
 
 pub(crate) use body::body_without_copied_text;
+pub use body::without_quoted_text;
 pub(crate) use rules::{RedactionRules, redacted_records};
 pub(crate) use scan::any_record_with_body;
 pub(crate) use search::search;

@@ -10,7 +10,7 @@ use logstore::merge::MergeEdit;
 use logstore::segment::{DeltaRow, Item, SealedBody, SealedRecord, Segment};
 
 use super::body::group_edit_with_hashed_texts;
-use super::body_without_copied_text;
+use super::{body_without_copied_text, without_quoted_text};
 use crate::Result;
 use crate::redaction::any_record_with_body;
 use crate::state::{EditBody, ReactedBody, RedactionTarget};
@@ -21,6 +21,8 @@ pub(crate) struct RedactionRules {
     /// For each record, the parts of its body to remove because they copy an erased user's text. Each part is
     /// identified by its number.
     pub(crate) records: BTreeMap<(ConversationId, SeqId), BTreeSet<u64>>,
+    /// Whether every quote loses its text.
+    pub(crate) drops_quoted_texts: bool,
     /// The records that a moderator has hidden.
     pub(crate) hidden: BTreeSet<(ConversationId, SeqId)>,
     /// The messages whose edits and reactions are dropped, each with the last record that may be one.
@@ -100,7 +102,9 @@ impl RedactionRules {
         let without_parts = self.records.get(&place).into_iter().flatten().fold(hashed, |left, part| {
             body_without_copied_text(record.kind, left.as_ref().unwrap_or(body), *part).or(left)
         });
-        without_parts.map(SealedBody::Kept)
+        let left = without_parts.as_ref().unwrap_or(body);
+        let unquoted = self.drops_quoted_texts.then(|| without_quoted_text(record.kind, left)).flatten();
+        unquoted.or(without_parts).map(SealedBody::Kept)
     }
 
     fn is_dropped_change(&self, record: &SealedRecord, body: &[u8]) -> bool {

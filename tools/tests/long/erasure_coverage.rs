@@ -21,12 +21,8 @@ const USERS: [&str; 3] = ["erin", "olga", "pavel"];
 const OWN_CONTENT_LOCATIONS: &[&str] = &["message", "preview", "edit", "signal"];
 /// The places that hold copies of the erased user's text, which an erasure clears from storage format level 2 on.
 const ERASED_TEXT_COPY_LOCATIONS: &[&str] = &[
-    "quote",
-    "unattributed-quote",
-    "edited-quote",
     "forwarded",
     "forward-preview",
-    "quoted-forward",
     "nickname",
     "old-nickname",
     "nickname-given",
@@ -44,9 +40,11 @@ const ERASED_TEXT_COPY_LOCATIONS: &[&str] = &[
     "tag",
     "file-name",
 ];
+/// The texts that clients send with their quotes. Only levels below 12 store them, and no reader gets them.
+const QUOTED_TEXTS: &[&str] = &["quote", "unattributed-quote", "edited-quote", "quoted-forward", "other-quote"];
 /// Texts that belong to other users or to the group, which an erasure must keep.
 const TEXTS_THAT_SURVIVE_ERASURE: &[&str] =
-    &["reply", "forwarded-too", "shared-reaction", "other-nickname", "other-draft", "other-quote", "group-name"];
+    &["reply", "forwarded-too", "shared-reaction", "other-nickname", "other-draft", "group-name"];
 
 /// Test data in which the erased user has put a unique text in every location that can hold one.
 struct Scenario {
@@ -84,11 +82,12 @@ fn erase_erin(env: &TestNode) -> (Value, CommandOutput) {
 
 impl Scenario {
     fn write(env: &TestNode) -> Scenario {
-        let secrets: BTreeMap<_, _> = [OWN_CONTENT_LOCATIONS, ERASED_TEXT_COPY_LOCATIONS, TEXTS_THAT_SURVIVE_ERASURE]
-            .concat()
-            .into_iter()
-            .map(|at| (at, secret(at)))
-            .collect();
+        let secrets: BTreeMap<_, _> =
+            [OWN_CONTENT_LOCATIONS, ERASED_TEXT_COPY_LOCATIONS, QUOTED_TEXTS, TEXTS_THAT_SURVIVE_ERASURE]
+                .concat()
+                .into_iter()
+                .map(|at| (at, secret(at)))
+                .collect();
         let ids = USERS.map(|name| register(env, name));
         let group = call(env, "erin", "group.create", json!({"name": secrets["group-name"], "members": ids[1..]}));
         let elsewhere = call(env, "olga", "conversation.open", json!({"name": "pavel"}))["conversation"].clone();

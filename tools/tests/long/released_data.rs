@@ -8,11 +8,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use gateway::client::{Connection, Error, Greeting, MessageClock};
 use gateway::wire::json::{self, Body};
 use gateway::wire::operation::Operation;
+use logstore::RecordKind;
 use logstore::id::ConversationId;
 use sequencer::ShardTable;
+use sequencer::redaction::without_quoted_text;
 use serde_json::Value;
 use tempfile::TempDir;
 
@@ -445,12 +449,25 @@ pub fn assert_exports(env: &TestNode, expected: &Path) {
             let objects = lines.iter_mut().filter_map(|line| line.get_mut(kind)?.as_object_mut());
             objects.for_each(|object| drop(object.remove(field)));
         }
+        lines.iter_mut().filter_map(|line| line.get_mut("record")).for_each(remove_quoted_text);
         lines
     };
     let exported = comparable(String::from_utf8(env.export("again.jsonl")).unwrap());
     let expected = comparable(std::fs::read_to_string(expected).unwrap());
     exported.iter().zip(&expected).for_each(|(now, released)| assert_eq!(now, released));
     assert_eq!(exported.len(), expected.len());
+}
+
+/// Earlier releases exported the text that a reply's sender had given for its quote. The hash stays that of the message
+/// as it was sent, so it can no longer be derived.
+fn remove_quoted_text(record: &mut Value) {
+    let (Some(kind), Some(body)) = (record["kind"].as_u64(), record["body"].as_str()) else { return };
+    let (kind, sent) = (RecordKind(kind as u8), STANDARD.decode(body).unwrap());
+    if let Some(body) = without_quoted_text(kind, &sent) {
+        record["body"] = STANDARD.encode(body).into();
+        let hash = sequencer::Send::hash_of(kind, &sent).0.to_string();
+        record.as_object_mut().unwrap().entry("hash").or_insert(hash.into());
+    }
 }
 
 /// Repeats the fixture's recorded requests and compares the responses. Covers the first `rounds` rounds of writes, and
@@ -503,12 +520,14 @@ async fn call(connection: &Connection, name: &str, request: &Value) -> Value {
     }
 }
 
-/// Whether `now` equals `released`, apart from fields that were added.
+/// Whether `now` equals `released`, apart from fields that were added. A quote must name the same message: earlier releases
+/// served the sender and text that the reply was sent with.
 fn contains(now: &Value, released: &Value) -> bool {
     match (now, released) {
-        (Value::Object(now), Value::Object(released)) => {
-            released.iter().all(|(key, released)| now.get(key).is_some_and(|now| contains(now, released)))
-        }
+        (Value::Object(now), Value::Object(released)) => released.iter().all(|(key, released)| match now.get(key) {
+            Some(quote) if key == "reply_to" => quote["seq_id"] == released["seq_id"],
+            now => now.is_some_and(|now| contains(now, released)),
+        }),
         (Value::Array(now), Value::Array(released)) => {
             now.len() == released.len() && now.iter().zip(released).all(|(now, released)| contains(now, released))
         }

@@ -59,7 +59,8 @@ fn a_streamed_and_edited_reply_stays_in_its_thread_and_a_search_finds_the_summar
     let moved = json!({"seq_id": seq, "content": "?", "extras": {"thread": 1}});
     assert_eq!(chat.refusal("writer", "message.edit", moved), "bad_field");
 
-    let quote = json!({"seq_id": ROOT, "sender": chat.id_of("owner"), "preview": ""});
+    let root_text = chat.records_from(ROOT)[0]["content"].take();
+    let quote = json!({"seq_id": ROOT, "sender": chat.id_of("owner"), "preview": root_text});
     let records = chat.records_from(seq);
     assert_eq!(records.len(), 3);
     for record in records {

@@ -8,8 +8,8 @@
 //! - A failed request is logged with the log position of its events, once and not for every retry.
 //! - Nothing is sent while the hook is disabled.
 //! - The webhook's stored log position only advances past events that the receiver has accepted.
-//! - A message that was recalled or erased before delivery is sent without its content, and replies to it are sent
-//!   without the quoted text.
+//! - A message that was recalled or erased before delivery is sent without its content. A quote shows the original as
+//!   it is then, and a bot gets only the quotes of messages that it sees.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::FuturesUnordered;
 use logstore::RecordKind;
 use logstore::id::{ConversationName, LogIndex, TimeMs};
-use sequencer::state::ReportLog;
+use sequencer::state::{ReportLog, SYSTEM_USER};
 use sequencer::{Record, Sequencer, Shard};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -34,7 +34,7 @@ use crate::RequestError;
 use crate::outbound::follower::{LogBatch, LogReader, is_moved_or_removed};
 use crate::outbound::http::outcome::{AttemptResult, Pushed};
 use crate::outbound::http::retry;
-use crate::read::quotes::strip_stale_quotes_in_shard;
+use crate::read::quotes::fill_quotes;
 
 /// Interval for checking that this node still leads the shard, and for storing the webhook's log position.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -246,7 +246,8 @@ impl HookSender {
                 POLL_INTERVAL
             } else {
                 let mut shown = shard.without_removed(records).await?;
-                strip_stale_quotes_in_shard(shard, &mut shown).await?;
+                fill_quotes(shard, self.listener.as_ref().map_or(SYSTEM_USER, |account| account.bot), &mut shown)
+                    .await?;
                 let body = self.outside.records(&event, &shown);
                 let Err(delay) = self.post(body, Some(&position), &mut failures).await else { return Ok(true) };
                 delay

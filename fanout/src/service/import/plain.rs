@@ -15,21 +15,12 @@ use crate::service::account::password::check_imported_hash;
 use crate::service::contact::check_text_length;
 use crate::service::message::check_body;
 use crate::service::name::{check_profile_nickname, check_title, normalize_reaction};
-use crate::{Quote, RequestError, ThreadedExtras, extras};
-
-/// The length of the excerpt that an imported reply quotes.
-const EXCERPT_CHARS: usize = 100;
+use crate::{RequestError, ThreadedExtras, extras};
 
 /// A message whose references to files await its seq_id.
 pub(super) type PendingReferences = (MessageName, Vec<MediaId>);
 
 impl Imports {
-    /// Returns the start of a text, for a quote of it.
-    #[doc(hidden)]
-    pub fn excerpt(text: &str) -> String {
-        text.chars().take(EXCERPT_CHARS).collect()
-    }
-
     /// Checks and completes a step.
     pub(super) async fn prepare(&self, step: &mut PlainStep) -> Result<Option<PendingReferences>, RequestError> {
         match step {
@@ -49,7 +40,8 @@ impl Imports {
         match &mut record.content {
             PlainContent::Message { kind, body } => {
                 check_body(limits, *kind, body).map_or(Ok(()), Err)?;
-                self.complete_references(record.conversation, *kind, body).await?;
+                self.join_thread(record.conversation, *kind, body).await?;
+                *body = self.core.reply_to_store(*kind, body).unwrap_or_else(|| body.clone());
                 let media = extras::media_of(*kind, body);
                 if !media.is_empty() {
                     let name = MessageName { conversation: record.conversation, sender: record.sender, id: record.id };
@@ -84,35 +76,26 @@ impl Imports {
         let found = self.core.shard_of(conversation).history(conversation, seq, seq, 1, usize::MAX).await?.pop();
         let Record { head, body } =
             found.filter(|found| found.head.kind.is_countable()).ok_or(Refusal::NoSuchRecord)?;
+        let body = self.core.reply_to_store(head.kind, &body).unwrap_or(body);
         Ok((
             head.kind,
             if head.kind.has_extras() { extras::join(extras::split(head.kind, &body).0, text) } else { text.clone() },
         ))
     }
 
-    /// Completes a message's references to stored messages, of which the importer knows only the headers. A quote without
-    /// text gets it from the stored message, so that a removed text does not return. A reply to a reply joins its thread.
-    async fn complete_references(
+    /// Moves a reply to a reply into its thread. The importer knows only the headers of stored messages.
+    async fn join_thread(
         &self,
         conversation: ConversationId,
         kind: RecordKind,
         body: &mut Bytes,
     ) -> Result<(), RequestError> {
-        let (shard, given) = (self.core.shard_of(conversation), ThreadedExtras::of(kind, body));
-        let mut all = given.clone();
-        // The quote of a thread's root stays without text.
-        let lacks_text = |quote: &&mut Quote| quote.preview.is_empty() && quote.seq_id != given.thread.0;
-        if let Some(quote) = all.extras.reply_to.as_mut().filter(lacks_text)
-            && let Some(Record { head, body }) = record_at(&shard, conversation, SeqId(quote.seq_id)).await?
+        let (shard, mut all) = (self.core.shard_of(conversation), ThreadedExtras::of(kind, body));
+        if all.thread != SeqId(0)
+            && let Some(answered) = record_at(&shard, conversation, all.thread).await?
+            && let Some(root) = ThreadedExtras::root_of(answered.head.kind, &answered.body)
         {
-            quote.preview = Imports::excerpt(&String::from_utf8_lossy(extras::split(head.kind, &body).1));
-        }
-        if given.thread != SeqId(0)
-            && let Some(Record { head, body }) = record_at(&shard, conversation, given.thread).await?
-        {
-            all.thread = ThreadedExtras::root_of(head.kind, &body).unwrap_or(given.thread);
-        }
-        if all != given {
+            all.thread = root;
             *body = extras::join(&all.encode_to_vec(), extras::split(kind, body).1);
         }
         Ok(())

@@ -9,9 +9,9 @@ use sequencer::{Command, Edit, MessageName, Outcome, React, Record, Refusal, Sen
 use skein_model::{CallInfo, FIXED_LIMITS};
 use unicode_normalization::UnicodeNormalization;
 
-use crate::extras::{media_of, quote_of_root};
-use crate::read::changes::{edits_seen_by, strip_what_precedes_opening};
-use crate::read::quotes::strip_stale_quotes;
+use crate::extras::media_of;
+use crate::read::changes::edits_seen_by;
+use crate::read::quotes::fill_quotes;
 use crate::read::streams::{is_placeholder, name_of};
 use crate::read::visibility::VisibleRecords;
 use crate::service::account::unexpected_outcome_error;
@@ -20,7 +20,7 @@ use crate::service::text_check::TextField;
 use crate::service::{
     Messages, Outgoing, check_message, check_request_id, is_uuid_v7, no_such_conversation, parse_conversation_id,
 };
-use crate::{Code, Extras, RequestError, ThreadedExtras, extras};
+use crate::{Code, Extras, Quote, RequestError, ThreadedExtras, extras};
 
 /// One page of a message's edit history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,8 +91,26 @@ impl Messages {
             checked = self.sender.check_edit(user, seq, &as_sent).await;
         }
         let Outgoing { kind, body: content, .. } = as_sent;
-        let edit = Edit { conversation, actor: user, request, checked_upto: 0, until, seq, kind, content };
-        self.change_if(checked, conversation, Command::Edit(Box::new(edit))).await
+        self.store_edit(
+            checked,
+            Edit { conversation, actor: user, request, checked_upto: 0, until, seq, kind, content },
+        )
+        .await
+    }
+
+    /// Proposes an edit without the sender and text of its quote.
+    async fn store_edit(&self, checked: Result<(), RequestError>, as_sent: Edit) -> Result<SeqId, RequestError> {
+        let (conversation, command) = (as_sent.conversation, |edit: Edit| Command::Edit(Box::new(edit)));
+        let Some(content) = self.core.reply_to_store(as_sent.kind, &as_sent.content) else {
+            return self.change_if(checked, conversation, command(as_sent)).await;
+        };
+        match self.change_if(checked, conversation, command(Edit { content, ..as_sent })).await {
+            // The first attempt may have been stored as it was sent, before the cluster was upgraded.
+            Err(fault) if fault.code == Code::IdempotencyConflict => {
+                self.core.original_seq_id_of_command(conversation, &command(as_sent), fault).await
+            }
+            stored => stored,
+        }
     }
 
     /// Builds the version of a message that an edit asks for.
@@ -141,6 +159,7 @@ impl Messages {
             return Ok(None);
         }
         let Outgoing { kind, body, .. } = self.new_version(&original, edit, new, keeps_extra).await?;
+        let body = self.core.reply_to_store(kind, &body).unwrap_or(body);
         Ok(Some(Send::hash_of(RecordKind::EDIT, &EditBody { seq, kind, content: &body }.encode())))
     }
 
@@ -185,12 +204,7 @@ impl Messages {
         let message = self.read_original_message(user, conversation, seq).await?;
         let shard = self.core.shard_of(conversation);
         let now = shard.now();
-        let looked = shard.look(|state| {
-            let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
-            let watched_from = state.viewer(conversation, user, now).and_then(|viewer| viewer.watched_from());
-            (visible_edit_seq_ids(state, (conversation, seq), user, now), upkeep, watched_from)
-        });
-        let (edits, upkeep, watched_from) = looked.await?;
+        let edits = shard.look(|state| visible_edit_seq_ids(state, (conversation, seq), user, now)).await?;
         let (mut versions, mut bytes) = (Vec::new(), 0);
         for place in std::iter::once(seq).chain(edits).filter(|place| *place >= from) {
             if bytes > VERSIONS_PAGE_BYTES {
@@ -201,10 +215,7 @@ impl Messages {
             } else {
                 self.read_edited_version(conversation, place).await?
             };
-            strip_stale_quotes(&shard, version.as_mut_slice(), upkeep.as_deref()).await?;
-            if let Some(first) = watched_from {
-                strip_what_precedes_opening(version.as_mut_slice(), first);
-            }
+            fill_quotes(&shard, user, version.as_mut_slice()).await?;
             bytes += version.as_ref().map_or(0, |version| version.body.len());
             versions.extend(version);
         }
@@ -394,8 +405,7 @@ fn in_thread_of(original: &Record, extras: Bytes) -> Result<Bytes, RequestError>
     if old.thread == SeqId(0) {
         return Ok(extras);
     }
-    let root_sender = old.extras.reply_to.filter(|quote| quote.seq_id == old.thread.0).map_or(0, |quote| quote.sender);
-    let reply_to = new.extras.reply_to.is_none().then(|| quote_of_root(old.thread, UserId(root_sender)));
+    let reply_to = new.extras.reply_to.is_none().then(|| Quote::of(old.thread));
     let thread = if new.thread == SeqId(0) { old.thread } else { SeqId(0) };
     let added = ThreadedExtras::new(Extras { reply_to, ..Extras::default() }, thread);
     Ok([&extras[..], &added.encode_to_vec()].concat().into())

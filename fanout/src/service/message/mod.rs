@@ -27,6 +27,7 @@ use crate::read::changes::{ChangeSet, strip_changes_to_hidden_messages};
 use crate::read::hidden::HiddenNearby;
 use crate::read::lasting_changes::{LastingChangeSearch, PageCandidates};
 use crate::read::pages::{ReadBudget, read_newest_records, read_oldest_first};
+use crate::read::quotes::fill_quotes;
 use crate::read::threads::{self, ThreadSummary};
 use crate::read::visibility::VisibleRecords;
 use crate::{Changes, Code, Limits, RequestError, extras};
@@ -262,7 +263,7 @@ fn page_record_limit(limits: &Limits, asked: usize) -> usize {
     if asked == 0 { PAGE_RECORDS_DEFAULT.min(most) } else { asked.min(most) }
 }
 
-/// Applies edits to a page's messages. Records that no longer fit are left for the next page.
+/// Applies edits to a page's messages, and builds their quotes. Records that no longer fit are left for the next page.
 pub(super) async fn apply_edits_to_history_page(
     shard: BucketOwner<'_>,
     conversation: ConversationId,
@@ -275,7 +276,9 @@ pub(super) async fn apply_edits_to_history_page(
     let page: &[Record] = records;
     let now = shard.now();
     let known = shard.look(|state| ChangeSet::look(state, (conversation, reader), page, now)).await?;
-    Ok(known.fold(&shard, conversation, records, PAGE_BYTES).await?)
+    let changes = known.fold(&shard, conversation, records, PAGE_BYTES).await?;
+    fill_quotes(&shard, reader, records).await?;
+    Ok(changes)
 }
 
 /// Validates a message without consulting any state. Call it before assigning the message its position `n` in the

@@ -47,13 +47,13 @@ impl Messages {
     }
 }
 
-/// Checks that `sender` may reply to `root`. Returns the root's sender, or 0 if `sender` cannot see the root.
+/// Checks that `sender` may reply to `root`.
 pub(super) async fn check_reply(
     core: &ServiceContext,
     sender: UserId,
     conversation: ConversationId,
     root: SeqId,
-) -> Result<UserId, RequestError> {
+) -> Result<(), RequestError> {
     let (found, shard) =
         (read_root(core, sender, conversation, root).await?.records.pop(), core.shard_of(conversation));
     if shard.look(|state| state.level()).await? < Level::ELEVENTH {
@@ -64,7 +64,7 @@ pub(super) async fn check_reply(
     {
         return Err(fault);
     }
-    Ok(found.map_or(UserId(0), |record| record.head.sender))
+    Ok(())
 }
 
 /// Checks that a thread can begin at `root`, which its reader sees as `found`.

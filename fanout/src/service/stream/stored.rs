@@ -5,7 +5,6 @@ use logstore::{BodyPlace, RecordKind};
 use sequencer::state::{ChangesRow, EditBody};
 use sequencer::{BucketOwner, MessageName, Record, Refusal};
 
-use crate::read::quotes::strip_stale_quotes;
 use crate::read::streams::{is_placeholder, name_of};
 use crate::service::{ServiceContext, no_such_conversation, parse_conversation_id};
 use crate::{Code, Extras, RequestError, extras};
@@ -48,17 +47,19 @@ impl StoredStream {
             let changed = state.changes(conversation, ChangesRow::page_of(seq)).and_then(|row| row.get(seq));
             let first_edit = changed.and_then(|changed| changed.edits.first().copied());
             let may_write = state.check_may_write(conversation, writer);
-            let upkeep = state.conversation(conversation).and_then(|row| row.upkeep.clone());
             // A watcher's stream must still be ended after the room has closed.
             let was_room = state.conversation(conversation).is_some_and(|row| row.room().is_some());
             (was_room || state.member(conversation, writer).is_some())
-                .then(|| (first_edit, state.open_streams().clone(), may_write, upkeep))
+                .then(|| (first_edit, state.open_streams().clone(), may_write))
         });
-        let (first_edit, listed, may_write, upkeep) = looked.await?.ok_or_else(no_such_conversation)?;
+        let (first_edit, listed, may_write) = looked.await?.ok_or_else(no_such_conversation)?;
         let unknown = || RequestError::new(Code::BadRange, format!("you have no streamed message {seq}"));
         let message = read_record(shard, conversation, seq).await?;
         let mut message = message.filter(|record| record.head.sender == writer).ok_or_else(unknown)?;
-        strip_stale_quotes(&shard, std::slice::from_mut(&mut message), upkeep.as_deref()).await?;
+        // The edit that ends the stream repeats these extras.
+        if let Some(body) = core.reply_to_store(message.head.kind, &message.body) {
+            message.body = body;
+        }
         let phase = match first_edit {
             _ if message.head.body == BodyPlace::Removed || message.head.has_expired(shard.now()) => Phase::Removed,
             _ if !is_placeholder(&message) => return Err(unknown()),

@@ -140,10 +140,7 @@ impl Model {
                 let content = (Bytes::new(), text.clone().into());
                 world.services.messages.edit(owner, (room, earlier.seq), id_now(), content).await.unwrap()
             }
-            // A member gets the text of any quote, so a quote of what they may not see is written only in their absence.
-            (1, Some(earlier)) if !is_seen => {
-                world.answer(owner, room, (earlier.seq, owner, &earlier.text), &text).await
-            }
+            (1, Some(earlier)) => world.answer(owner, room, (earlier.seq, owner, &earlier.text), &text).await,
             (2, Some(earlier)) => {
                 let its_root = *root.insert(earlier.root.unwrap_or(earlier.seq));
                 world.send_one(owner, reply(room, its_root, &text)).await.unwrap().seq

@@ -51,7 +51,7 @@ impl World {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_reply_quotes_its_root_without_text_and_a_newcomer_can_join_the_thread() {
+async fn a_reply_quotes_its_root_and_a_newcomer_can_join_the_thread() {
     let world = World::with_threads().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
     let group = world.group(ann, &[ben]).await;
@@ -62,9 +62,13 @@ async fn a_reply_quotes_its_root_without_text_and_a_newcomer_can_join_the_thread
 
     world.reply_in(ben, group, root).await;
     world.reply_in(cam, group, root).await;
+    let whole = Quote { seq_id: root.0, sender: ann.0, preview: "a secret".into() };
+    for (reader, quote) in [(ben, whole), (cam, Quote::of(root))] {
+        let replies = world.thread(reader, group, root).await.unwrap().replies.records;
+        let quotes: Vec<_> = replies.iter().map(|record| extras_of(record).extras.reply_to).collect();
+        assert_eq!(quotes, vec![Some(quote); 2]);
+    }
     let page = world.thread(cam, group, root).await.unwrap();
-    let quotes: Vec<_> = page.replies.records.iter().map(|record| extras_of(record).extras.reply_to).collect();
-    assert_eq!(quotes, [ann.0, 0].map(|sender| Some(Quote { seq_id: root.0, sender, preview: String::new() })));
     assert!(page.root.records.is_empty() && !world.shows(cam, group, "secret").await);
     assert_eq!(world.thread(ben, group, root).await.unwrap().root.records[0].body, "a secret");
 }

@@ -16,7 +16,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message;
 use prost::encoding::{decode_varint, encode_varint, encoded_len_varint};
-use skein_ids::{MediaId, RecordKind, UserId};
+use skein_ids::{MediaId, RecordKind, SeqId, UserId};
 
 use crate::FIXED_LIMITS;
 
@@ -64,6 +64,9 @@ struct ExtrasStreamField {
 }
 
 /// A quoted message, as shown in a reply to it. It matches `Quote` in the client protocol.
+///
+/// A sender needs to give only the seq_id. The server fills in the rest from the quoted message, for each reader who can
+/// see that.
 #[derive(Clone, PartialEq, Eq, Hash, Message)]
 pub struct Quote {
     /// The quoted message's seq_id in the same conversation.
@@ -77,8 +80,27 @@ pub struct Quote {
     pub preview: String,
 }
 
+impl Quote {
+    /// Maximum number of characters in the text of a quote.
+    pub const EXCERPT_CHARS: usize = 100;
+
+    /// A quote that only names its message.
+    pub fn of(seq: SeqId) -> Quote {
+        Quote { seq_id: seq.0, ..Quote::default() }
+    }
+
+    /// The text with which a message is quoted: the start of its preview or, without one, of its text.
+    pub fn excerpt(kind: RecordKind, extras: &Extras, content: &[u8]) -> String {
+        let is_text = extras.preview.is_empty() && kind.plain() == RecordKind::TEXT;
+        let text = if is_text { std::str::from_utf8(content).unwrap_or_default() } else { &extras.preview };
+        text.chars().take(Quote::EXCERPT_CHARS).collect()
+    }
+}
+
 /// Maximum size of a message's preview text, which is enough for a few lines on a phone.
 pub const PREVIEW_BYTES_MAX: usize = FIXED_LIMITS.preview_bytes;
+
+const _: () = assert!(Quote::EXCERPT_CHARS * 4 <= PREVIEW_BYTES_MAX, "a client can send back the quote that it got");
 
 /// Maximum number of users that one message mentions individually. For more, use `mentions_all`.
 pub const MENTIONS_MAX: usize = FIXED_LIMITS.message_mentions;

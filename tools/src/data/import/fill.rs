@@ -24,7 +24,7 @@ use super::left_out::drop_friendship;
 use super::threads::ThreadPages;
 use crate::data::jsonl::line::Line;
 use crate::data::jsonl::read::Lines;
-use crate::data::jsonl::removed::strip_erased_user_content;
+use crate::data::jsonl::removed::{strip_erased_user_content, strip_quoted_text};
 use crate::data::jsonl::report::ReportLine;
 use crate::data::jsonl::service_key::to_cluster_metadata;
 use crate::data::jsonl::verify::VerifiedExportSummary;
@@ -61,13 +61,14 @@ pub fn records(
 }
 
 /// Removes the record's body if its sender's messages were erased. Also removes any copies of erased messages from the
-/// record.
+/// record, and the text of its quote.
 pub fn without_erased(mut record: SealedRecord, erased: &Erased) -> SealedRecord {
     let time = record.time;
     let is_erased = |user| erased.get(&user).is_some_and(|asked| time <= *asked);
     if is_erased(record.sender) && !record.kind.is_made() {
         record.body = SealedBody::Removed;
     }
+    strip_quoted_text(&mut record);
     if !erased.is_empty() {
         strip_erased_user_content(&mut record, is_erased);
     }

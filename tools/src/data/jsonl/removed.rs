@@ -10,7 +10,7 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::segment::{Item, SealedBody, SealedRecord, TrimmedRange};
 use sequencer::Level;
-use sequencer::redaction::strip_erased_users_text;
+use sequencer::redaction::{strip_erased_users_text, without_quoted_text};
 use sequencer::state::{OwnRow, Report, SeqPage, Upkeep, changed_by};
 
 use super::expired::ExpiryTracker;
@@ -79,6 +79,7 @@ impl SnapshotRemovals {
         if is_gone(record.seq) || (!record.kind.is_made() && is_erased(record.sender)) || changes_removed() {
             record.body = SealedBody::Removed;
         }
+        strip_quoted_text(&mut record);
         if shard.is_some_and(|own| own.level >= Level::SECOND) {
             strip_erased_user_content(&mut record, is_erased);
         }
@@ -89,7 +90,14 @@ impl SnapshotRemovals {
     }
 }
 
-/// Removes the content that a record copies from erased users: quotes, forwarded messages and the texts of group edits.
+/// Removes the text of a reply's quote, which earlier releases stored and no reader gets.
+pub fn strip_quoted_text(record: &mut SealedRecord) {
+    if let Some(body) = record.body.kept().and_then(|body| without_quoted_text(record.kind, body)) {
+        record.body = SealedBody::Kept(body);
+    }
+}
+
+/// Removes the content that a record copies from erased users: forwarded messages and the texts of group edits.
 pub fn strip_erased_user_content(record: &mut SealedRecord, is_erased: impl Fn(UserId) -> bool) {
     let left = record.body.kept().and_then(|body| strip_erased_users_text(record.kind, record.sender, body, is_erased));
     if let Some(body) = left {

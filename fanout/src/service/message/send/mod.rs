@@ -100,10 +100,14 @@ impl Sender {
         done: Done,
     ) {
         let over = self.rates.count_here(messages.iter().map(|message| message.conversation));
-        let judged = self.start_before_send_check(sender, &messages, &over);
-        let request = SendRequest { sender, origin, messages, over, judged, hashes: Vec::new(), done };
+        let mut request = SendRequest { sender, origin, messages, over, judged: None, hashes: Vec::new(), done };
+        let mut refers = false;
+        if request.messages.iter().any(|message| message.kind.has_extras()) {
+            self.strip_quotes(&mut request);
+            refers = request.messages.iter().any(refers_to_media_or_thread);
+        }
+        request.judged = self.start_before_send_check(sender, &request.messages, &request.over);
         let Some(request) = self.queue_behind_slow_request(request) else { return };
-        let refers = request.messages.iter().any(|m| m.kind.has_extras() && refers_to_media_or_thread(m));
         if request.judged.is_none()
             && !is_checked
             && !refers
@@ -130,8 +134,10 @@ impl Sender {
         let (answer, answered) = oneshot::channel();
         let done = Box::new(move |mut outcomes: Vec<SendOutcome>| drop(answer.send(outcomes.pop())));
         let (origin, messages, over, hashes) = (ConnectionId(0), vec![message], SmallVec::new(), Vec::new());
-        let judged = self.start_before_send_check(sender, &messages, &over);
-        self.open_conversations_and_propose(SendRequest { sender, origin, messages, over, judged, hashes, done }).await;
+        let mut request = SendRequest { sender, origin, messages, over, judged: None, hashes, done };
+        self.strip_quotes(&mut request);
+        request.judged = self.start_before_send_check(sender, &request.messages, &request.over);
+        self.open_conversations_and_propose(request).await;
         answered.await.ok().flatten().unwrap_or_else(|| Err(timeout("sending")))
     }
 

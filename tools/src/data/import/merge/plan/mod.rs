@@ -107,7 +107,7 @@ struct Planner<'a> {
     /// The key, seq_id and time of the newest record, which may be a planned one.
     last: (u64, SeqId, TimeMs),
     /// The planned messages and reactions, by key.
-    planned: HashMap<u64, Target<'a>>,
+    planned: HashMap<u64, Target>,
     /// The users who join or leave in this plan.
     moved: HashSet<UserId>,
     is_past_trimmed: bool,
@@ -115,25 +115,24 @@ struct Planner<'a> {
 
 /// A record that a reply or a reaction refers to.
 #[derive(Clone, Copy)]
-struct Target<'a> {
+struct Target {
     seq: SeqId,
-    sender: UserId,
-    /// The text of a planned message. The server quotes a stored one itself.
-    planned_text: Option<&'a str>,
+    /// Whether the plan adds it, so that it is not stored yet.
+    is_planned: bool,
     /// The root of a planned reply. The server finds that of a stored one itself.
     planned_root: Option<SeqId>,
     is_removed: bool,
 }
 
 /// The records that a message refers to.
-struct References<'a> {
-    quoted: Option<Target<'a>>,
-    root: Option<Target<'a>>,
+struct References {
+    quoted: Option<Target>,
+    root: Option<Target>,
     /// A reference that cannot be kept.
     without: Option<Omission>,
 }
 
-impl Target<'_> {
+impl Target {
     /// The thread of a reply to this message.
     fn thread(self) -> SeqId {
         self.planned_root.unwrap_or(self.seq)
@@ -155,7 +154,7 @@ impl<'a> Planner<'a> {
         Ok(false)
     }
 
-    fn judge(&mut self, pending: &'a Pending) -> Result<Verdict> {
+    fn judge(&mut self, pending: &Pending) -> Result<Verdict> {
         let (account, time) = (self.scratch.account(&pending.event.user)?, pending.event.time);
         let pair = match self.timeline.id.name() {
             Some(ConversationName::Direct(low, high)) => Some([low, high]),
@@ -180,13 +179,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    fn message(
-        &mut self,
-        account: Account,
-        time: Option<TimeMs>,
-        message: &'a Message,
-        media: &[u64],
-    ) -> Result<Verdict> {
+    fn message(&mut self, account: Account, time: Option<TimeMs>, message: &Message, media: &[u64]) -> Result<Verdict> {
         let key = self.timeline.message_key(message.key);
         if let Some((upto, time)) = self.timeline.other_keys_upto.zip(time) {
             let like = (account.user, time, Imports::checksum(message.text.as_bytes()));
@@ -217,14 +210,14 @@ impl<'a> Planner<'a> {
             return Ok(Verdict::LeaveOut("the message is too long"));
         }
         let References { quoted, root, without } = references;
-        let planned = quoted.into_iter().chain(root).find(|target| target.planned_text.is_some());
+        let planned = quoted.into_iter().chain(root).find(|target| target.is_planned);
         self.append(key, account.user, time, planned, PlainContent::Message { kind, body });
-        self.remember(key, account.user, &message.text, root.map(Target::thread));
+        self.remember(key, root.map(Target::thread));
         Ok(Verdict::Add { step: self.plan.steps.len() - 1, without })
     }
 
     /// Finds the messages that a new one refers to. A cluster without threads gets a quote instead of a root.
-    fn references_of(&self, message: &Message) -> Result<References<'a>> {
+    fn references_of(&self, message: &Message) -> Result<References> {
         let find = |key: Option<MessageKey>| key.map_or(Ok(None), |key| self.target(key));
         let (quoted, root) = (find(message.reply_to)?, find(message.thread)?);
         if root.is_some() && self.level < Level::ELEVENTH {
@@ -257,7 +250,7 @@ impl<'a> Planner<'a> {
             Some(target),
             PlainContent::Reaction { to: target.seq, text: text.into() },
         );
-        self.remember(key, account.user, "", None);
+        self.remember(key, None);
         Ok(self.added_by_last_step())
     }
 
@@ -408,16 +401,15 @@ impl<'a> Planner<'a> {
         Ok(self.added_by_last_step())
     }
 
-    fn target(&self, message: MessageKey) -> Result<Option<Target<'a>>> {
+    fn target(&self, message: MessageKey) -> Result<Option<Target>> {
         let key = self.timeline.message_key(message);
         if let Some(planned) = self.planned.get(&key) {
             return Ok(Some(*planned));
         }
         let found = self.scratch.record(self.timeline.number, key)?;
-        Ok(found.map(|Stored { seq, sender, is_removed, .. }| Target {
+        Ok(found.map(|Stored { seq, is_removed, .. }| Target {
             seq,
-            sender,
-            planned_text: None,
+            is_planned: false,
             planned_root: None,
             is_removed,
         }))
@@ -428,22 +420,19 @@ impl<'a> Planner<'a> {
         key: u64,
         sender: UserId,
         time: Option<TimeMs>,
-        target: Option<Target<'_>>,
+        target: Option<Target>,
         content: PlainContent,
     ) {
         let (follows, next, time) = (self.last.0, self.last.1.next(), time.unwrap_or(self.last.2));
-        let seq = if target.is_some_and(|target| target.planned_text.is_some()) { next } else { SeqId(0) };
+        let seq = if target.is_some_and(|target| target.is_planned) { next } else { SeqId(0) };
         let (conversation, id) = (self.timeline.id, ClientMsgId::imported(time, key));
         self.plan.steps.push(PlainStep::Record(PlainRecord { conversation, follows, seq, sender, id, content }));
         self.last = (key, next, time);
     }
 
     /// Makes the record that was just planned a possible target.
-    fn remember(&mut self, key: u64, sender: UserId, text: &'a str, planned_root: Option<SeqId>) {
-        self.planned.insert(
-            key,
-            Target { seq: self.last.1, sender, planned_text: Some(text), planned_root, is_removed: false },
-        );
+    fn remember(&mut self, key: u64, planned_root: Option<SeqId>) {
+        self.planned.insert(key, Target { seq: self.last.1, is_planned: true, planned_root, is_removed: false });
     }
 
     fn added_by_last_step(&self) -> Verdict {
@@ -451,19 +440,10 @@ impl<'a> Planner<'a> {
     }
 }
 
-fn message_body(
-    message: &Message,
-    media: &[u64],
-    References { quoted, root, .. }: &References<'_>,
-) -> (RecordKind, Bytes) {
-    let quote = |quoted: Target<'_>| Quote {
-        seq_id: quoted.seq.0,
-        sender: quoted.sender.0,
-        preview: Imports::excerpt(quoted.planned_text.unwrap_or_default()),
-    };
+fn message_body(message: &Message, media: &[u64], References { quoted, root, .. }: &References) -> (RecordKind, Bytes) {
     let kind = kind_of(&message.files);
     let preview = if kind == RecordKind::FILE { message.files[0].name.clone() } else { String::new() };
-    let reply_to = quoted.map(quote).or_else(|| root.map(|root| extras::quote_of_root(root.seq, root.sender)));
+    let reply_to = quoted.or(*root).map(|quoted| Quote::of(quoted.seq));
     let extras = Extras { preview, reply_to, media: media.to_vec(), ..Extras::default() };
     let extras = ThreadedExtras::new(extras, root.map_or(SeqId(0), Target::thread));
     match extras.encoded_len() == 0 {
