@@ -116,6 +116,8 @@ struct RemovedDataCleanupProgress {
     compacting: bool,
     /// The redactions up to this log index need no rewrite that is not in the layout, so scans skip them.
     redactions_planned_upto: LogIndex,
+    /// Whether the same holds for the quoted texts of earlier format levels.
+    are_quoted_texts_planned: bool,
 }
 
 struct SealProgress {
@@ -335,6 +337,14 @@ impl SealingTracker {
 
     fn record_redactions_planned_upto(&self, upto: LogIndex) {
         self.dropping.lock().redactions_planned_upto = upto;
+    }
+
+    fn may_hold_quoted_texts(&self) -> bool {
+        !self.dropping.lock().are_quoted_texts_planned
+    }
+
+    fn record_quoted_texts_planned(&self) {
+        self.dropping.lock().are_quoted_texts_planned = true;
     }
 
     /// The progress of the shard's erasures on each replica.

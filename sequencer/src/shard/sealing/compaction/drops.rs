@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 
 use super::expiry;
 use crate::redaction::any_record_with_body;
-use crate::state::{Erasure, Key, Layout};
+use crate::state::{Erasure, Key, Layout, OwnRow};
 use crate::store::Row;
 use crate::{Error, Result};
 
@@ -289,6 +289,16 @@ fn read_removal_markers(segment: &Arc<Segment>) -> impl Iterator<Item = Result<R
         (Key::Recalled(_, conversation, seq), Row::Recalled) => Ok(RemovalTombstone::Recalled(conversation, seq)),
         (Key::Erased(user), Row::Erased(erased)) => Ok(RemovalTombstone::Erased(user, erased.upto)),
         (key, row) => unreachable!("a row's type must match its key: {key:?}, {row:?}"),
+    })
+}
+
+/// Reads the shard's own row, as it was at the segment's last seal.
+pub(super) fn read_own_row(segment: &Arc<Segment>) -> Result<Option<OwnRow>> {
+    let key = Key::Shard.encode();
+    let after_key = [&key[..], &[0]].concat().into();
+    Ok(match read_delta_rows(segment, [key, after_key]).next().transpose()? {
+        Some((_, Row::Shard(row))) => Some(row.own),
+        _ => None,
     })
 }
 

@@ -18,7 +18,7 @@ use logstore::id::{ConversationId, SegmentOrdinal, SeqId, TimeMs};
 use logstore::segment::{DirectoryRow, SealedRecord, Segment};
 use logstore::{Lifetime, SegmentSet};
 
-use super::drops::{SegmentAwaitingRewrite, any_segment_has_records, mark_segment, read_delta_rows};
+use super::drops::{SegmentAwaitingRewrite, any_segment_has_records, mark_segment, read_delta_rows, read_own_row};
 use crate::Result;
 use crate::redaction::any_record_with_body;
 use crate::state::{Key, Layout};
@@ -65,12 +65,7 @@ pub(in crate::shard::sealing) fn confirmed_time_of_seal(set: &SegmentSet, seal: 
     let Some(last) = set.segments().iter().rev().find(|segment| segment.span().last <= seal) else {
         return Ok(TimeMs(0));
     };
-    let key = Key::Shard.encode();
-    let after_key = [&key[..], &[0]].concat().into();
-    Ok(match read_delta_rows(last, [key, after_key]).next().transpose()? {
-        Some((_, Row::Shard(row))) => row.own.confirmed_time(),
-        _ => last.info().log_time,
-    })
+    Ok(read_own_row(last)?.map_or(last.info().log_time, |own| own.confirmed_time()))
 }
 
 /// Adds to `found` the segments that still hold bodies of messages that had expired by the time `overdue`. For an

@@ -15,6 +15,7 @@ use logstore::id::{LogIndex, SegmentOrdinal};
 use logstore::segment::Segment;
 
 use super::drops::{self, SegmentAwaitingRewrite};
+use super::quotes;
 use crate::Result;
 use crate::redaction::{RedactionRules, redacted_records};
 use crate::state::{Key, Layout, MergedSpan, RedactionTarget};
@@ -25,7 +26,8 @@ use crate::store::Row;
 pub(in crate::shard::sealing) fn build_redaction_rules(set: &SegmentSet, span: &MergedSpan) -> Result<RedactionRules> {
     let within = |segment: &&Arc<Segment>| segment.span().last >= span.first && segment.span().first <= span.last;
     let inputs: Vec<_> = set.segments().iter().filter(within).collect();
-    let mut rules = RedactionRules::default();
+    let drops_quoted_texts = quotes::are_dropped_at(set, span.drops)?;
+    let mut rules = RedactionRules { drops_quoted_texts, ..RedactionRules::default() };
     for noted in set.segments().iter().filter(|segment| segment.span().last <= span.drops) {
         add_redaction_rules(&mut rules, noted, LogIndex(0), &inputs)?;
     }

@@ -13,7 +13,7 @@ use logstore::id::{LogIndex, SegmentOrdinal, TimeMs};
 
 use super::drops::{self, SegmentAwaitingRewrite};
 use super::schedule::RemovalSchedule;
-use super::{expiry, merge, redactions};
+use super::{expiry, merge, quotes, redactions};
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
 use crate::shard::sealing::erasure;
@@ -96,6 +96,9 @@ pub(in crate::shard::sealing) fn find_droppable_data_blocking(
     let after = core.sealing().redactions_planned_upto();
     let done_upto = redactions::add_segments_with_redacted_data(&set, &layout, after, false, &mut waiting)?;
     core.sealing().record_redactions_planned_upto(done_upto);
+    if core.sealing().may_hold_quoted_texts() && quotes::add_segments_with_quoted_texts(&set, &layout, &mut waiting)? {
+        core.sealing().record_quoted_texts_planned();
+    }
     expiry::add_segments_with_expired_bodies(&set, &layout, overdue, &mut waiting)?;
     Ok(waiting.into_values().collect())
 }

@@ -1,12 +1,14 @@
 //! Tests that redactions produce the same segments on every replica, regardless of when each compacts.
 
+use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
 use logstore::io::faulty::{FaultyDisk, Survives};
 use logstore::segment::Item;
 
 use super::replica::{Log, Replica};
+use crate::shard::sealing::segments_needing_rewrite;
 use crate::state::Key;
-use crate::{Command, GroupEdit, GroupEdited, Level, Redaction};
+use crate::{Command, GroupEdit, GroupEdited, Level, Redaction, Send};
 
 const ERASED_USER: UserId = UserId(17);
 
@@ -76,6 +78,40 @@ fn a_replica_that_skips_plans_ends_with_the_same_segments_and_rows() {
     let restarted = Replica::open(&lazy.disk.crash(Survives::Everything));
     assert_eq!((restarted.digest(), eager.digest()), (digest, digest), "no current row is lost");
     super::filter::assert_replicas_get_equal_children(&log);
+}
+
+#[test]
+fn the_quoted_texts_of_earlier_levels_leave_the_segments_from_level_12() {
+    let mut log = Log::new();
+    let Command::Send(plain) = log.send_text_command(1, 10, "") else { unreachable!() };
+    // The extras have one field: a quote of record 1 with the text "quoted".
+    let body = b"\x0c\x22\x0a\x08\x01\x1a\x06quotedthe reply"[..].into();
+    log.push(&[Command::Send(Send { kind: RecordKind::TEXT.with_extras(), body, ..plain })]);
+    (2..Level::TWELFTH.0).for_each(|level| log.push(&[Command::Level(Level(level))]));
+    (1..=2).for_each(|number| log.push_entries_for_one_segment(number));
+    log.push_merge_with_drops(1, 1, 0, 2);
+    log.push_entries_for_one_segment(3);
+    let catch_up = |replica: &Replica, log: &Log| {
+        replica.feed(log, usize::MAX);
+        replica.seal();
+        replica.merge().unwrap();
+        let waiting = segments_needing_rewrite(&replica.core).unwrap();
+        (Vec::from_iter(waiting.iter().map(|waiting| waiting.segment.0)), stores_text(replica, "quoted"))
+    };
+    let (eager, lazy) = (Replica::open(&FaultyDisk::new()), Replica::open(&FaultyDisk::new()));
+    assert_eq!(catch_up(&eager, &log), (vec![], true), "a replica of an earlier release would keep the text");
+
+    log.push(&[Command::Level(Level::TWELFTH)]);
+    log.push_entries_for_one_segment(4);
+    assert_eq!(catch_up(&eager, &log), (vec![1], true));
+
+    log.push_merge_with_drops(1, 1, 0, 4);
+    log.push_entries_for_one_segment(5);
+    for replica in [&eager, &lazy] {
+        assert_eq!(catch_up(replica, &log), (vec![], false));
+        assert!(stores_text(replica, "the reply"));
+    }
+    assert_eq!(eager.segments(), lazy.segments());
 }
 
 #[test]
