@@ -54,12 +54,11 @@ test("an erased user's words leave the store: messages, previews, quotes, forwar
   await carol.call("group.announce", { conversation: announced, text: "secret announcement" });
   const { conversation: quoted } = await bob.call("group.create", { name: "q", members: [carol.user.id] });
   const { seqId } = await carol.send(quoted, "secret forward");
+  const original = await carol.send(quoted, "secret quote");
+  await bob.call("group.set", { conversation: quoted, set: { showsHistory: true } });
   await bob.call("group.add", { conversation: quoted, users: [alice.user.id] });
   await bob.send(quoted, "harmless");
-  await bob.send(quoted, {
-    content: "what?",
-    extras: { replyTo: { seqId, sender: carol.user.id, preview: "secret quote" } },
-  });
+  await bob.send(quoted, { content: "what?", extras: { replyTo: { seqId: original.seqId } } });
   const { conversation: forwarded } = await bob.call("conversation.open", { user: alice.user.id });
   await bob.send(forwarded, "harmless");
   const clientMsgId = uuid7(bob.now());
@@ -79,6 +78,21 @@ test("an erased user's words leave the store: messages, previews, quotes, forwar
   const restarted = await node.open({ store });
   await eventually(async () => !(await holdsText(store, "secret")));
   assert.deepEqual([(await restarted.search("harmless")).length, (await restarted.search("what")).length], [2, 1]);
+});
+
+test("a quote follows an edit of its original, and loses its text when the user hides that", async () => {
+  const store = new MemoryStore();
+  const [alice, bob] = await Promise.all([node.connect({ store }), node.connect()]);
+  const { conversation } = await bob.call("conversation.open", { user: alice.user.id });
+  const { seqId } = await bob.send(conversation, "anchovy");
+  await bob.send(conversation, { content: "a reply", extras: { replyTo: { seqId, preview: "forged" } } });
+  const quoted = async () => (await alice.history(conversation)).records.find(({ extras }) => extras)?.extras?.replyTo;
+  await eventually(async () => (await quoted())?.preview === "anchovy");
+  await bob.call("message.edit", { conversation, seqId, content: new TextEncoder().encode("herring") });
+  await eventually(async () => (await quoted())?.preview === "herring");
+  assert.equal(await holdsText(store, "anchovy"), false);
+  await alice.call("message.hide", { conversation, seqId });
+  await eventually(async () => !(await holdsText(store, "herring")));
 });
 
 test("the audit asks about one message of a sender, and short sessions together reach a recall in a left group", async () => {

@@ -110,7 +110,7 @@ impl View<'_> {
         })
     }
 
-    /// Prefers the stored original to the quote, which its sender is free to make up.
+    /// Prefers the stored original, because the quote of a queued or encrypted reply is not the server's.
     fn quote(&mut self, conversation: ConversationId, quote: &Quote) -> Result<QuotedMessage, SkeinError> {
         let (sender, preview) = match self.store.message(conversation, SeqId(quote.seq_id))? {
             Some(original) => (original.sender, preview_of(&original)),

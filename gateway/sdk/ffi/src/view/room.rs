@@ -39,7 +39,7 @@ impl View<'_> {
 
     fn room_message(&mut self, timeline: &RoomTimeline, message: &RoomMessage) -> Result<ChatMessage, SkeinError> {
         let mut record = message.record.clone();
-        // The sender is free to make a quote up.
+        // The original is shown as in a chat.
         if let Some(quote) = &mut record.extras.reply_to
             && let Some(original) = timeline.message(SeqId(quote.seq_id))
         {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use skein_ids::{SeqId, TimeMs, UserId};
 
 use super::{RoomBatch, RoomSender, RoomSettings};
-use crate::Record;
+use crate::{MessageChange, Record};
 
 /// A bounded list of a room's messages, to which edits, reactions and recalls are applied.
 #[derive(Clone, Debug)]
@@ -63,11 +63,14 @@ impl RoomTimeline {
         for record in batch.records {
             if let Some(recalled) = record.recalled {
                 self.change(recalled.seq_id, Record::remove_content);
-                self.erase_quotes_of(recalled.seq_id);
+                self.replace_quotes_of(recalled.seq_id, "");
             } else if let Some(change) = &record.change {
                 // An edit that has lost its content belongs to a message whose recall follows.
                 if !record.removed {
                     self.change(change.seq_id(), |message| message.apply_change(&record, UserId(0)));
+                    if let MessageChange::Edited { seq_id, .. } = *change {
+                        self.replace_quotes_of(seq_id, &record.excerpt());
+                    }
                 }
             } else {
                 let (sender, thread_root) = (batch.senders.get(&record.sender).cloned(), batch.roots.of(&record));
@@ -86,7 +89,7 @@ impl RoomTimeline {
                 return Some(time);
             }
             let expired = self.messages.remove(index)?;
-            self.erase_quotes_of(expired.record.seq_id);
+            self.replace_quotes_of(expired.record.seq_id, "");
         }
     }
 
@@ -96,9 +99,12 @@ impl RoomTimeline {
         }
     }
 
-    fn erase_quotes_of(&mut self, seq: SeqId) {
-        let quotes = self.messages.iter_mut().filter_map(|message| message.record.extras.reply_to.as_mut());
-        quotes.filter(|quote| quote.seq_id == seq.0).for_each(|quote| quote.preview.clear());
+    fn replace_quotes_of(&mut self, seq: SeqId, text: &str) {
+        for RoomMessage { record, .. } in &mut self.messages {
+            if record.extras.reply_to.as_ref().is_some_and(|quote| quote.seq_id == seq.0) {
+                record.replace_quoted_text(text);
+            }
+        }
     }
 
     fn index_of(&self, seq: SeqId) -> Option<usize> {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use skein_ids::UserId;
-use skein_model::{Changes, Extras, ReactionCount};
+use skein_model::{Changes, Extras, Quote, ReactionCount};
 
 use crate::{MessageChange, Record};
 
@@ -23,6 +23,17 @@ impl Record {
             }
             None => {}
         }
+    }
+
+    /// The text with which a reply quotes this message, or the version that this edit brings.
+    pub(crate) fn excerpt(&self) -> String {
+        Quote::excerpt(self.content_kind(), &self.extras, &self.content)
+    }
+
+    /// Replaces the text of this reply's quote, if it has one. Returns whether that has changed it.
+    pub(crate) fn replace_quoted_text(&mut self, text: &str) -> bool {
+        let outdated = self.extras.reply_to.as_mut().filter(|quote| !quote.preview.is_empty() && quote.preview != text);
+        outdated.map(|quote| quote.preview = text.into()).is_some()
     }
 
     /// Does nothing if the message already has a later edit, as it may if it was fetched from history.

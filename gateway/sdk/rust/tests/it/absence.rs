@@ -99,6 +99,27 @@ async fn a_new_device_can_load_the_messages_before_newest_ones_that_have_all_exp
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_quote_follows_an_edit_whether_or_not_its_original_is_stored() {
+    let server = Server::start().await;
+    let (alice, chat) = server.open_chat().await;
+    let old = post(&alice, chat, &["anchovy"]).await;
+    post(&alice, chat, &["filler"; 220]).await;
+    let recent = post(&alice, chat, &["sardine"]).await;
+    let mut bob = server.start_device("bob").await;
+    for original in [old, recent] {
+        let mut reply = new_text(chat, "a reply");
+        reply.extras.reply_to = Some(Quote::of(original));
+        let reply = post_messages(&alice, &[reply]).await;
+        let edit = alice.edit((chat, original), new_id(), "herring".into(), Extras::default()).await.unwrap();
+        bob.wait_for_record(chat, edit).await;
+        assert_eq!(bob.store.message(chat, reply).unwrap().unwrap().extras.reply_to.unwrap().preview, "herring");
+    }
+    server.wait_until_files_hold("bob", &["herring"], &["anchovy", "sardine"]).await;
+    bob.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_erased_text_leaves_a_quote_whose_original_the_store_never_had() {
     let server = Server::start().await;
     let (alice, bob_id) = (server.connect("alice").await, server.login("bob").await.user.id);
@@ -106,7 +127,8 @@ async fn an_erased_text_leaves_a_quote_whose_original_the_store_never_had() {
     let (dora_id, dora) = (tokens.user.id, server.connect_with(tokens.access_token).await);
     let group = alice.create_group("team", &[bob_id, dora_id], new_id()).await.unwrap().conversation;
     let original = post(&dora, group, &["anchovy"]).await;
-    server.connect("bob").await.hide(group, original).await.unwrap();
+    // A new device stores only the newest 200 records.
+    post(&alice, group, &["filler"; 220]).await;
     let mut reply = new_text(group, "a reply");
     reply.extras.reply_to = Some(Quote { seq_id: original.0, sender: dora_id.0, preview: "anchovy".into() });
     let reply = post_messages(&alice, &[reply]).await;

@@ -4,7 +4,7 @@
 //
 // - Applying a record twice changes nothing, so tabs that share a store can each apply every record.
 // - An edit's content is stored only with its message and in the row's preview, so a recall removes every version.
-// - When a message is recalled or expires, the stored replies to it lose their quote of its text.
+// - A quote that has text follows its original: it changes with an edit, and is emptied when the original goes.
 // - If the span passes over records that may have changed a message, the conversation is marked as unverified.
 // - Records are stored outside the span only after a gap that the server cannot read. The span then grows over them.
 // - A row's counts cover the records up to its `headSeq`.
@@ -16,7 +16,7 @@ import * as proto from "../generated/client_pb.js";
 import { fromHex } from "../ids.js";
 import { isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
-import { advanceRow, applyChange, hasLostText, isUnread, mentionsUser } from "./rules.js";
+import { advanceRow, applyChange, excerptOf, hasLostText, isUnread, mentionsUser } from "./rules.js";
 import {
   SEQ_MAX,
   type Span,
@@ -122,7 +122,7 @@ export class StoredConversation {
 
   /** Drops the records between the gap and `before`, so that a conversation never has a second gap. */
   async widenGap(before: bigint): Promise<void> {
-    if (this.span?.gapBefore && this.span.gapBefore < before) await this.remove(this.span.last + 1n, before - 1n);
+    if (this.span?.gapBefore && this.span.gapBefore < before) await this.#forget(this.span.last + 1n, before - 1n);
   }
 
   /** Extends the span over records that the server does not return. */
@@ -176,7 +176,6 @@ export class StoredConversation {
     const record = await this.findMessage(seqId);
     if (!record || this.isVisible(record, nowMs)) return;
     await this.remove(seqId, seqId);
-    await this.#eraseQuotesOf(seqId);
   }
 
   /** Extends the span downwards to `first`, with the records in between. */
@@ -231,11 +230,8 @@ export class StoredConversation {
   /** Removes records that the user can no longer see. */
   async remove(fromSeq: bigint, toSeq: bigint): Promise<void> {
     if (toSeq === 0n) return;
-    await this.#deleteRecords(fromSeq, toSeq);
-    this.removed.push({ conversation: fromHex(this.key), fromSeq, toSeq });
-    this.#needsRecount = true;
-    const preview = this.row?.last?.seqId ?? 0n;
-    if (this.row && fromSeq <= preview && preview <= toSeq) this.row.last = await this.#newestMessage();
+    await this.#forget(fromSeq, toSeq);
+    await this.#replaceQuotes(fromSeq, toSeq, "");
   }
 
   /** Drops the records after `fork`, which the server lost in a restore. */
@@ -284,7 +280,7 @@ export class StoredConversation {
     if (current?.removed) this.#threads.delete(stored);
     if (!current) await this.remove(stored.seqId, stored.seqId);
     else if (!hasSameState(stored, current)) await this.#update(current);
-    if (!current || current.removed) await this.#eraseQuotesOf(stored.seqId);
+    if (current && (current.removed || current.changes?.edits)) await this.#updateQuotesOf(current.seqId, current);
   }
 
   async #apply(record: proto.Record, nowMs: number): Promise<void> {
@@ -301,6 +297,14 @@ export class StoredConversation {
     this.#scheduleExpiry(record);
   }
 
+  async #forget(fromSeq: bigint, toSeq: bigint): Promise<void> {
+    await this.#deleteRecords(fromSeq, toSeq);
+    this.removed.push({ conversation: fromHex(this.key), fromSeq, toSeq });
+    this.#needsRecount = true;
+    const preview = this.row?.last?.seqId ?? 0n;
+    if (this.row && fromSeq <= preview && preview <= toSeq) this.row.last = await this.#newestMessage();
+  }
+
   async #deleteRecords(fromSeq: bigint, toSeq: bigint): Promise<void> {
     await this.#threads.deleteRange(fromSeq, toSeq);
     this.transaction.delete(records.between([this.key], fromSeq, toSeq));
@@ -312,11 +316,12 @@ export class StoredConversation {
     expiries.put(this.transaction, [expiresAtMs, this.key, seqId], position);
   }
 
-  /** Stores a record. A reply loses its quote if the quoted message was recalled before the reply arrived. */
+  /** Stores a record. The quoted message may have changed since its reply was written. */
   async #put(record: proto.Record): Promise<void> {
     const { conversation, seqId, extras } = record;
     const quote = extras?.replyTo;
-    if (quote?.preview && (await this.getRecord(quote.seqId))?.removed) quote.preview = "";
+    const original = quote?.preview ? await this.getRecord(quote.seqId) : undefined;
+    if (quote && original) quote.preview = excerptOf(original);
     if (quote?.preview) {
       const position = create(proto.CursorMoveSchema, { conversation, seqId });
       quotes.put(this.transaction, [this.key, quote.seqId, seqId], position);
@@ -340,27 +345,36 @@ export class StoredConversation {
     this.#needsRecount = true;
   }
 
-  async #eraseQuotesOf(quoted: bigint): Promise<void> {
-    const inPreview = this.row?.last?.extras?.replyTo;
-    if (inPreview?.seqId === quoted) inPreview.preview = "";
-    for (const { seqId } of await quotes.scan(this.transaction, quotes.under([this.key, quoted]))) {
-      quotes.delete(this.transaction, [this.key, quoted, seqId]);
+  /** `version` is the message, or a record that edits or recalls it. */
+  #updateQuotesOf(quoted: bigint, version: proto.Record): Promise<void> {
+    return this.#replaceQuotes(quoted, quoted, excerptOf(version));
+  }
+
+  /** Replaces the text in the quotes of the messages from `fromSeq` to `toSeq`. */
+  async #replaceQuotes(fromSeq: bigint, toSeq: bigint, text: string): Promise<void> {
+    const isOutdated = (quote: proto.Quote | undefined): quote is proto.Quote =>
+      quote !== undefined && fromSeq <= quote.seqId && quote.seqId <= toSeq && !["", text].includes(quote.preview);
+    const range = quotes.between([this.key], fromSeq, toSeq);
+    const replies = await quotes.scan(this.transaction, range);
+    if (text === "" && replies.length > 0) this.transaction.delete(range);
+    for (const { seqId } of replies) {
       const reply = await this.getRecord(seqId);
       const quote = reply?.extras?.replyTo;
-      if (!reply || quote?.seqId !== quoted) continue;
-      quote.preview = "";
+      if (!reply || !isOutdated(quote)) continue;
+      quote.preview = text;
       await this.#update(reply);
     }
+    const inPreview = this.row?.last?.extras?.replyTo;
+    if (isOutdated(inPreview)) inPreview.preview = text;
   }
 
   async #changeTarget(change: proto.Record): Promise<void> {
     const seqId = targetOf(change);
     if (seqId === undefined) return;
-    if (change.recalled) await this.#eraseQuotesOf(seqId);
     const isPreview = this.row?.last?.seqId === seqId;
     const stored = await this.getRecord(seqId);
     const target = stored ?? (isPreview ? this.row?.last : undefined);
-    if (!target) return;
+    if (!target) return change.reacted ? undefined : this.#updateQuotesOf(seqId, change);
     // An edit lacks its content if it did not decrypt, or if the user has left and returned since the message.
     if (change.edited && change.removed && !target.removed) this.markOutdated();
     const changed = applyChange(target, change, this.user);
@@ -368,6 +382,7 @@ export class StoredConversation {
     if (stored) await this.#put(changed);
     if (this.row && isPreview) this.row.last = changed;
     if (isPreview) this.#noteIfWaiting(changed);
+    if (!change.reacted) await this.#updateQuotesOf(seqId, changed);
   }
 
   #advanceRow(row: proto.Conversation, record: proto.Record, nowMs: number): void {

@@ -3,7 +3,10 @@
 import { create, equals } from "@bufbuild/protobuf";
 import { max } from "../bigint.js";
 import * as proto from "../generated/client_pb.js";
-import { Kind, beginsEncryption, isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
+import { Kind, beginsEncryption, isCountable, isMessage, targetOf, textOf, unreadableOf } from "../records.js";
+
+/** The most code points in the text of a quote. */
+const EXCERPT_CHARS = 100;
 
 /** Returns `message` after an edit, a recall or a reaction. `message` may already include the change. */
 export function applyChange(message: proto.Record, change: proto.Record, user: bigint): proto.Record {
@@ -22,6 +25,21 @@ export function applyChange(message: proto.Record, change: proto.Record, user: b
   // An encrypted message may open in one version, and not in another.
   const { kind } = (unreadableOf(message) ?? unreadableOf(change)) ? (change.edited ?? message) : message;
   return { ...message, kind, content, extras, changes: { ...changes, edits, editedAtMs } };
+}
+
+/** The text with which a reply quotes a message, or the version that an edit brings. */
+export function excerptOf(version: proto.Record): string {
+  const text = version.extras?.preview ? version.extras.preview : textOf(version);
+  return Array.from(text.slice(0, 2 * EXCERPT_CHARS))
+    .slice(0, EXCERPT_CHARS)
+    .join("");
+}
+
+/** Returns a reply with another text in its quote of the message `quoted`. A quote without text gets none. */
+export function withQuotedText(reply: proto.Record, quoted: bigint, preview: string): proto.Record {
+  const { extras } = reply;
+  if (extras?.replyTo?.seqId !== quoted || ["", preview].includes(extras.replyTo.preview)) return reply;
+  return { ...reply, extras: { ...extras, replyTo: { ...extras.replyTo, preview } } };
 }
 
 /** A reaction record has the new counts, but does not say which reactions are the user's. */

@@ -1,11 +1,11 @@
 // The newest messages of a room and its settings, without I/O.
 //
-// Invariants: `messages` is in `seqId` order, and is replaced instead of changed. When a message is recalled or
-// expires, the replies to it lose their quote of its text.
+// Invariants: `messages` is in `seqId` order, and is replaced instead of changed. A quote that has text follows its
+// original: it changes with an edit, and is emptied when the original goes.
 
 import type * as proto from "../generated/client_pb.js";
 import { isMessage, targetOf } from "../records.js";
-import { applyChange } from "../replica/rules.js";
+import { applyChange, excerptOf, withQuotedText } from "../replica/rules.js";
 import { type RoomMessage, type RoomSettings, Watching } from "./room.js";
 
 const MESSAGES_MAX = 200;
@@ -57,7 +57,7 @@ export class Tail {
   expire(nowMs: number): void {
     const expired = this.messages.filter(({ record }) => record.expiresAtMs > 0n && record.expiresAtMs <= nowMs);
     if (expired.length > 0) this.messages = this.messages.filter((message) => !expired.includes(message));
-    for (const { record } of expired) this.#eraseQuotesOf(record.seqId);
+    for (const { record } of expired) this.#replaceQuotesOf(record.seqId, "");
   }
 
   #applyRecord(record: proto.Record): void {
@@ -66,10 +66,10 @@ export class Tail {
       this.#put({ ...(this.#findSender(record.sender) ?? UNKNOWN_SENDER), record }, this.#skippedAtEnd);
       this.#skippedAtEnd = 0;
       const quoted = record.extras?.replyTo?.seqId;
-      if (quoted !== undefined && this.#find(quoted)?.record.removed) this.#eraseQuotesOf(quoted);
+      if (quoted !== undefined && this.#find(quoted)?.record.removed) this.#replaceQuotesOf(quoted, "");
     } else if (target !== undefined) {
       this.#update((message) => message.seqId === target && applyChange(message, record, this.user));
-      if (record.recalled) this.#eraseQuotesOf(target);
+      if (!record.reacted) this.#replaceQuotesOf(target, excerptOf(record));
     } else if (record.group?.what.case === "set") {
       this.#changeSettings(record.group.what.value);
     }
@@ -95,16 +95,12 @@ export class Tail {
   #update(change: (record: proto.Record) => proto.Record | false): void {
     this.messages = this.messages.map((message) => {
       const record = change(message.record);
-      return record ? { ...message, record } : message;
+      return record && record !== message.record ? { ...message, record } : message;
     });
   }
 
-  #eraseQuotesOf(quoted: bigint): void {
-    this.#update((record) => {
-      const { extras } = record;
-      if (extras?.replyTo?.seqId !== quoted || extras.replyTo.preview === "") return false;
-      return { ...record, extras: { ...extras, replyTo: { ...extras.replyTo, preview: "" } } };
-    });
+  #replaceQuotesOf(quoted: bigint, preview: string): void {
+    this.#update((record) => withQuotedText(record, quoted, preview));
   }
 
   #name(senders: proto.RoomSender[]): void {

@@ -11,7 +11,7 @@ import { isMessage, targetOf, threadOf, unreadableOf } from "../records.js";
 import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
 import type { HistoryPage, HistoryQuery } from "../replica/queries.js";
-import { applyChange, isUnread } from "../replica/rules.js";
+import { applyChange, excerptOf, isUnread, withQuotedText } from "../replica/rules.js";
 import type { Session } from "../session/session.js";
 import { Receipts } from "./receipts.js";
 import { isShown, unwrapSystemMessage } from "./records.js";
@@ -265,6 +265,7 @@ export class Timeline {
     this.summaries.noteRecord(slice.rows, record);
     const rows = slice.rows
       .map((row) => (row.seqId === target ? applyChange(row, record, this.session.user.id) : row))
+      .map((row) => (target === undefined || record.reacted ? row : withQuotedText(row, target, excerptOf(record))))
       .filter((row) => row.seqId !== target || this.hasRow(row));
     if (slice.hasNewer || record.seqId <= slice.lastSeq) return target === undefined ? slice : { ...slice, rows };
     const row = unwrapSystemMessage(record);
@@ -353,7 +354,7 @@ function replaceRow(slice: Slice, message: proto.Record): Slice {
   const update = (row: proto.Record) => {
     if (message.removed || countEdits(message) > countEdits(row)) return message;
     if (isWaiting(row) && countEdits(message) === countEdits(row)) return message;
-    // The same version of a reply loses its quote's text when the quoted message is removed.
+    // The quote of the same version of a reply changes with the quoted message.
     return countEdits(message) === countEdits(row) && !row.removed ? { ...row, extras: message.extras } : row;
   };
   return { ...slice, rows: slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row)) };

@@ -98,7 +98,7 @@ function Location({ content }: { content: Uint8Array }) {
   );
 }
 
-/** Shows the quoted message as it is now if the user can see it, since the reply's own copy may be stale or forged. */
+/** Shows the quoted message itself if the user can see it, since a quote has no text for a file or in an encrypted chat. */
 function Quote({ chat, quote }: { chat: ChatState; quote: proto.Quote }) {
   const account = useAccount();
   const original = useMessage(chat, quote.seqId);

@@ -165,7 +165,6 @@ function Content({ state, message: { record, bot }, quoted }: Props & { message:
   );
 }
 
-/** The reply's own copy of the quoted text is not shown, because any watcher could forge it. */
 function Quote({ quoted }: { quoted?: RoomMessage }) {
   const summary = quoted?.record.removed ? t().recalledMessage : quoted && summarizeContent(quoted.record, quoted.bot);
   return (

@@ -117,14 +117,20 @@ impl Tables<'_> {
 
     /// Applies an edit or a reaction to the message that it changes.
     fn apply_change(&self, record: &Record, change: &MessageChange) -> Result<(), StoreError> {
-        let found = self.find_message(record.conversation, change.seq_id())?;
-        let Some(mut message) = found.filter(|message| !message.removed) else { return Ok(()) };
+        let (seq, is_edit) = (change.seq_id(), matches!(change, MessageChange::Edited { .. }));
+        let Some(mut message) = self.find_message(record.conversation, seq)? else {
+            return if is_edit { self.update_quotes_of(seq, record) } else { Ok(()) };
+        };
+        if message.removed {
+            return Ok(());
+        }
         if record.removed {
-            return self.mark_message_stale(record.conversation, message.seq_id);
+            return self.mark_message_stale(record.conversation, seq);
         }
         message.apply_change(record, self.user);
-        if let MessageChange::Edited { .. } = change {
-            self.erase_recalled_quote(&mut message)?;
+        if is_edit {
+            self.correct_quote(&mut message)?;
+            self.update_quotes_of(seq, &message)?;
             self.count_removal()?;
         }
         self.save_message(&message)

@@ -60,7 +60,7 @@ impl Store {
                 let found = tables.find_message(*conversation, *seq_id)?;
                 let Some(stored) = found.filter(|stored| stored.content == envelope) else { continue };
                 let mut message = Record { kind: *kind, content: content.clone(), extras: extras.clone(), ..stored };
-                tables.erase_recalled_quote(&mut message)?;
+                tables.correct_quote(&mut message)?;
                 tables.save_message(&message)?;
                 saved.push(message);
             }

@@ -124,7 +124,7 @@ impl Tables<'_> {
         if is_expired || !row.shows(message.seq_id) {
             return Ok(false);
         }
-        self.erase_recalled_quote(&mut message)?;
+        self.correct_quote(&mut message)?;
         self.want_profile(message.sender, SENDER_PRIORITY)?;
         want_nickname(self.database, &message)?;
         if let Some(change) = &message.membership {
@@ -182,29 +182,6 @@ impl Tables<'_> {
         is_waiting
     }
 
-    /// Removes a message's text from the replies that quote it.
-    pub(super) fn erase_quotes_of(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {
-        let sql = "SELECT wire FROM messages WHERE conversation = ?1 AND quoted_seq_id = ?2";
-        for mut reply in self.query_all(sql, (conversation.to_bytes(), seq.0), decode_record)? {
-            if let Some(quote) = reply.extras.reply_to.as_mut().filter(|quote| !quote.preview.is_empty()) {
-                quote.preview.clear();
-                self.save_message(&reply)?;
-                self.count_removal()?;
-            }
-        }
-        self.erase_queued_quotes_of(conversation, seq)
-    }
-
-    /// Removes the quoted text from a reply that was written or edited after the quoted message's recall.
-    pub(super) fn erase_recalled_quote(&self, reply: &mut Record) -> Result<(), StoreError> {
-        if let Some(quote) = &mut reply.extras.reply_to
-            && self.find_message(reply.conversation, SeqId(quote.seq_id))?.is_some_and(|quoted| quoted.removed)
-        {
-            quote.preview.clear();
-        }
-        Ok(())
-    }
-
     /// Deletes the messages that were trimmed, that the user has cleared, or that they have just hidden.
     pub(super) fn delete_invisible_messages(
         &self,
@@ -214,7 +191,11 @@ impl Tables<'_> {
         self.note_message_change(state.conversation);
         let sql = "DELETE FROM messages WHERE conversation = ?1 AND seq_id < ?2";
         self.execute(sql, (state.conversation.to_bytes(), state.visible_from.0))?;
-        newly_hidden.into_iter().try_for_each(|seq| self.delete_message(state.conversation, seq))
+        self.replace_quotes(state.conversation, SeqId(1)..=SeqId(state.visible_from.0.saturating_sub(1)), "")?;
+        newly_hidden.into_iter().try_for_each(|seq| {
+            self.delete_message(state.conversation, seq)?;
+            self.erase_quotes_of(state.conversation, seq)
+        })
     }
 
     pub(super) fn delete_message(&self, conversation: ConversationId, seq: SeqId) -> Result<(), StoreError> {

@@ -45,6 +45,7 @@ mod messages;
 mod nicknames;
 mod people;
 mod queue;
+mod quotes;
 mod receipts;
 mod schema;
 mod scrub;

@@ -137,7 +137,7 @@ impl Tables<'_> {
         let range = (conversation.to_bytes(), first.0, last.0);
         let sql = "SELECT seq_id FROM messages WHERE conversation = ?1 AND seq_id BETWEEN ?2 AND ?3 AND is_countable";
         let mut gone = BTreeSet::from_iter(self.query_all(sql, range, |found| Ok(SeqId(found.get(0)?)))?);
-        let mut recalled = Vec::new();
+        let (mut recalled, mut edited) = (Vec::new(), Vec::new());
         let is_compared = |record: &Record| {
             record.conversation == conversation && (first..=last).contains(&record.seq_id) && is_stored_itself(record)
         };
@@ -147,8 +147,10 @@ impl Tables<'_> {
             if self.replace_message(row, record.clone())? {
                 self.save_thread_and_call(&record, &page.roots)?;
                 gone.remove(&seq);
+                edited.extend((record.changes.edits > 0).then_some(record));
             }
         }
+        edited.iter().try_for_each(|message| self.update_quotes_of(message.seq_id, message))?;
         gone.iter().try_for_each(|&seq| self.delete_message(conversation, seq))?;
         gone.iter().chain(&recalled).try_for_each(|&seq| self.erase_quotes_of(conversation, seq))?;
         let sql = "UPDATE messages SET is_stale = 0 WHERE conversation = ?1 AND seq_id BETWEEN ?2 AND ?3 AND is_stale";

@@ -261,8 +261,8 @@ impl<'a> RowWriter<'a> {
         quote.map_or(Ok(()), |quote| self.write_quote(conversation, "┌", quote))
     }
 
-    /// Writes the message that a reply quotes. The locally stored original is preferred over the quoted text, because
-    /// the reply's sender can put anything in the quote.
+    /// Writes the message that a reply quotes. The stored original is preferred, because an encrypted reply has no
+    /// quoted text.
     fn write_quote(&mut self, conversation: ConversationId, mark: &str, quote: &Quote) -> Result<(), StoreError> {
         let text = match self.store.message(conversation, SeqId(quote.seq_id))? {
             Some(quoted) => {
