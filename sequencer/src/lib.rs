@@ -152,6 +152,6 @@ pub use skein_model::{
     BanChange, FriendStep, GroupEdited, GroupSet, ImportId, Joining, Level, LinkId, Marks, MediaAbout, NewMarks,
     Retention,
 };
-pub use skein_state::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Refusal, Stored};
+pub use skein_state::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Redacted, Refusal, Stored};
 pub use skein_state::{Error, ProposalError, Result};
 pub use tail::{TailBatch, TailReader, TailStep};

@@ -16,7 +16,7 @@ use super::privacy::RecipientRestrictions;
 use super::remote_receipts::RemoteReceipts;
 use super::resume::ResumingConnections;
 use super::source_group::source_id;
-use super::{Deliveries, GatewayId, ShardTail, TailSink};
+use super::{Deliveries, GatewayId, ShardTail, TailSink, redactions};
 use crate::read::blocks::BlockedUsers;
 
 /// The gateways that receive deliveries from this node.
@@ -164,6 +164,9 @@ async fn dispatch_batch(
     let deliveries = tail.hub.lock().dispatch_with_privacy(batch, &privacy);
     send_to_gateways(deliveries, sinks);
     remote_receipts.queue(privacy.remote_receipts, None);
+    if !batch.applied.redacted.is_empty() && is_heard {
+        Box::pin(redactions::announce(tail, &batch.applied.redacted, sinks)).await;
+    }
     if batch.applied.opened {
         resubscribe_all(tail, batch.applied.index, sinks);
     }

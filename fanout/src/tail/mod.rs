@@ -35,6 +35,7 @@ mod prefetch_map;
 mod presence;
 mod privacy;
 mod quotes;
+mod redactions;
 mod remote_receipts;
 mod replicas;
 mod resume;
@@ -63,6 +64,7 @@ pub use pieces::StreamPiece;
 #[doc(hidden)]
 pub use presence::PresenceStatus as Standing;
 pub use presence::{Device, DeviceClass, Presence, PresenceStatus, Presences};
+pub use redactions::RedactionNotice;
 pub use resume::Resume;
 pub use source::{ShardSource, SourceHealth};
 #[doc(hidden)]
@@ -207,6 +209,8 @@ pub enum Hint {
     Presence(Presence),
     /// The connections must close, for the given reason. Unlike the other variants, this event is never dropped.
     Leave(RequestError),
+    /// Text was removed without a record.
+    Redacted(RedactionNotice),
     /// A piece of a streamed message.
     #[doc(hidden)]
     Piece(StreamPiece),

@@ -1146,5 +1146,7 @@ operations! {
         CallHint = 213, "push.call", Call;
         /// A signal from the other device of a call. It needs a `hello` with `attach`.
         CallSignalHint = 214, "push.call_signal", CallSignal;
+        /// An erasure or a moderator has removed text without a record. It needs a `hello` with `attach`.
+        RedactedHint = 215, "push.redacted", Redacted;
     }
 }

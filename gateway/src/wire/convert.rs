@@ -294,6 +294,11 @@ pub fn hint(hint: &Hint) -> Result<(Operation, BytesMut), &RequestError> {
         Hint::Presence(one) => {
             Ok((Operation::PresenceHint, encode(&proto::Presences { presences: vec![presence(one)] })))
         }
+        Hint::Redacted(notice) => {
+            let (conversation, user) = (id_bytes(notice.conversation.0), notice.user.0);
+            let seq_ids = notice.seqs.iter().map(|seq| seq.0).collect();
+            Ok((Operation::RedactedHint, encode(&proto::Redacted { conversation, user, seq_ids })))
+        }
         Hint::Piece(piece) => {
             let (conversation, text) = (id_bytes(piece.conversation.0), piece.text.clone());
             let (seq_id, offset) = (piece.seq.0, piece.offset as u32);

@@ -41,7 +41,7 @@ pub use command::{BanTerms, GroupBan, PlainContent, PlainRecord, PlainStep, Room
 #[doc(hidden)]
 pub use command::{CallChange, ChangeCall, ChangeKeys, DeviceStep, ItemData, KeysChange, StartCall};
 pub use error::{Error, ProposalError, Result};
-pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Stored};
+pub use outcome::{Applied, CommittedRecord, CursorMoved, Kept, Outcome, Redacted, Stored};
 pub use refusal::Refusal;
 pub use row::{MessageName, Token, UploadTerms};
 pub use skein_model::{

@@ -92,6 +92,15 @@ impl CommittedRecord {
     }
 }
 
+/// Text that was removed without a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Redacted {
+    /// The messages or the nicknames of an erased user.
+    User(UserId),
+    /// Some or all of one record's text, or reactions to it.
+    Record(ConversationId, SeqId),
+}
+
 /// A change of a member's delivered or read position in a conversation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CursorMoved {
@@ -135,6 +144,8 @@ pub struct Applied {
     pub new_places: Vec<(UserId, ShardId)>,
     /// The delivered and read positions of members that this entry changed.
     pub cursors: Vec<CursorMoved>,
+    /// The texts that this entry removed without a record that tells their readers.
+    pub redacted: Vec<Redacted>,
     /// Whether effects (cross-shard messages) were added to or removed from the shard's outbox.
     pub outbox_changed: bool,
     /// Set if this entry contains a `Seal` command, which ends a generation: the run of entries that go into one
@@ -156,6 +167,7 @@ impl Applied {
             placed: Vec::new(),
             new_places: Vec::new(),
             cursors: Vec::new(),
+            redacted: Vec::new(),
             outbox_changed: false,
             sealed: None,
         }

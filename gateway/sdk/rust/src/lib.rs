@@ -127,7 +127,7 @@ pub use types::{
     Conversation, HistoryPage, HistoryQuery, Membership, MessageChange, Outgoing, Recalled, Receipt, Record,
     SendOutcome, Step, Stored, Tokens, User,
 };
-pub use types::{Head, Interest, Signal, SignalKind, StreamPiece, StreamSnapshot, StreamState};
+pub use types::{Head, Interest, Redacted, Signal, SignalKind, StreamPiece, StreamSnapshot, StreamState};
 pub use types::{ThreadPage, ThreadRoots, ThreadSummary, ThreadedPage, Unreadable};
 
 // Re-export the types from Skein's other crates that this API uses, so that a program needs no other Skein dependency.

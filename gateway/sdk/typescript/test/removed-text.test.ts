@@ -9,12 +9,14 @@ import { Auditor } from "#internal/session/auditor.js";
 import { Chore } from "#internal/session/chore.js";
 import { ServerClock } from "#internal/timing.js";
 import { socketUrl } from "#internal/url.js";
-import { MemoryStore, type Store, proto, storedTokens, toBinary, toHex, uuid7 } from "skein-client";
+import { MemoryStore, type Store, proto, Watching, storedTokens, toBinary, toHex, uuid7 } from "skein-client";
+import { SessionView, Timeline } from "skein-client/view";
 import { barePlatform } from "./support/bare.js";
 import { TestNode, eventually, holdsText } from "./support/node.js";
 
 const node = await TestNode.create();
 after(() => node.close());
+const key = await node.createServiceKey("accounts");
 
 /** Makes one pass of the audit, as a short session would. Returns the number of requests, and whether more is left. */
 async function auditOnce(store: Store, passSteps: number) {
@@ -45,7 +47,7 @@ async function auditOnce(store: Store, passSteps: number) {
 }
 
 test("an erased user's words leave the store: messages, previews, quotes, forwards and announcements", async () => {
-  const [store, key] = [new MemoryStore(), await node.createServiceKey("accounts")];
+  const store = new MemoryStore();
   const [alice, bob, carol] = await Promise.all([node.connect({ store }), node.connect(), node.connect()]);
   const { conversation: direct } = await carol.call("conversation.open", { user: alice.user.id });
   await carol.send(direct, "secret preview");
@@ -78,6 +80,45 @@ test("an erased user's words leave the store: messages, previews, quotes, forwar
   const restarted = await node.open({ store });
   await eventually(async () => !(await holdsText(store, "secret")));
   assert.deepEqual([(await restarted.search("harmless")).length, (await restarted.search("what")).length], [2, 1]);
+});
+
+test("what an admin or an erasure removes leaves a connected device, its timeline and a watched room", async () => {
+  const store = new MemoryStore();
+  const [alice, bob, carol, dave] = await Promise.all([
+    node.connect({ store }),
+    node.connect(),
+    node.connect(),
+    node.connect(),
+  ]);
+  const members = [alice.user.id, carol.user.id];
+  const { conversation } = await bob.call("group.create", { name: "team", members });
+  await bob.call("group.set", { conversation, set: { watching: Watching.USERS } });
+  const { seqId } = await bob.send(conversation, "harmless");
+  await carol.call("group.nickname", { conversation, nickname: "rude name" });
+  for (const reaction of ["rude", "secret"]) await carol.call("message.react", { conversation, seqId, reaction });
+  const secret = await carol.send(conversation, "secret message");
+  await bob.send(conversation, { content: "what?", extras: { replyTo: { seqId: secret.seqId } } });
+  const [timeline, room] = [new Timeline(new SessionView(alice, store), conversation), dave.openRoom(conversation)];
+  timeline.jumpToNewest();
+  const has = (records: proto.Record[], text: string) =>
+    records.some((record) => Buffer.from(toBinary(proto.RecordSchema, record)).includes(text));
+  const isShown = (text: string) => has(timeline.slice.value?.rows ?? [], text);
+  const isWatched = (text: string) =>
+    has(
+      room.state.messages.map(({ record }) => record),
+      text,
+    );
+  await eventually(() => isShown("what?") && isShown("rude name") && isWatched("secret message"));
+
+  await bob.call("group.remove_content", { field: "group.nickname", conversation, user: carol.user.id });
+  await bob.call("group.remove_content", { field: "message.reaction", conversation, seqId, reaction: "rude" });
+  await eventually(async () => !isShown("rude") && !(await holdsText(store, "rude")));
+
+  await node.post("user.delete", { user: String(carol.user.id), erase: true }, key);
+  await eventually(async () => !isShown("secret") && !(await holdsText(store, "secret")));
+  await eventually(() => !isWatched("secret message"));
+  assert.ok(isShown("harmless") && isWatched("harmless"));
+  timeline.close();
 });
 
 test("a quote follows an edit of its original, and loses its text when the user hides that", async () => {

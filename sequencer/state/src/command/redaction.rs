@@ -3,6 +3,7 @@
 
 use logstore::id::{ConversationId, LogIndex, SeqId, UserId};
 
+use crate::Redacted;
 use crate::codec::layouts;
 use crate::row::Key;
 use crate::row::codec::RedactedRowKey;
@@ -54,6 +55,20 @@ pub enum Redaction {
     /// Clears the sender's own copy of the greeting of a friend request.
     #[doc(hidden)]
     SentGreeting { from: UserId, to: UserId },
+}
+
+impl Redaction {
+    /// The text of an erased user that devices may hold, and that readers stop getting with this step.
+    pub(crate) fn shown_text(&self) -> Option<Redacted> {
+        match *self {
+            Redaction::Record { conversation, seq, .. }
+            | Redaction::Row { key: Key::Reactors(conversation, seq, _), .. } => {
+                Some(Redacted::Record(conversation, seq))
+            }
+            Redaction::Searched { user, .. } => Some(Redacted::User(user)),
+            _ => None,
+        }
+    }
 }
 
 layouts! {

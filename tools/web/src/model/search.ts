@@ -69,6 +69,7 @@ export class MessageSearch {
     const unsubscribers = [
       session.on("record", (record) => this.applyRecord(record)),
       session.on("remove", (range) => this.change((hits) => hits.filter((hit) => !isInRange(hit, range)))),
+      session.on("redacted", (notice) => this.change((hits) => hits.filter((hit) => !isRedacted(hit, notice)))),
       effect(() =>
         scheduleExpiry(
           this.state.value.hits.map((hit) => hit.record),
@@ -180,6 +181,10 @@ function markMatches(record: proto.Record, query: string): Hit {
   const [text, preview] = [readText(record), textOf(record)];
   const [inText = [], inPreview = []] = createMatcher(query)(text, preview) ?? [];
   return inText.length > 0 ? { record, text, ranges: inText } : { record, text: preview, ranges: inPreview };
+}
+
+function isRedacted({ record }: Hit, { conversation, user }: proto.Redacted): boolean {
+  return user !== 0n && record.sender === user && toHex(record.conversation) === toHex(conversation);
 }
 
 function isInRange({ record }: Hit, { conversation, fromSeq, toSeq }: RecordRange): boolean {

@@ -14,7 +14,7 @@ use skein_protocol::thread::Threaded;
 use tokio::sync::mpsc;
 
 use crate::convert::{decode_conversation_id, try_convert_all};
-use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Step, StreamPiece, ThreadRoots};
+use crate::{Conversation, Error, Head, Receipt, Record, Redacted, Refusal, Step, StreamPiece, ThreadRoots};
 
 /// A frame that the server sent without a request. Those about calls come from
 /// [`Connection::call_pushes`](crate::Connection::call_pushes).
@@ -80,6 +80,8 @@ pub enum Push {
         /// The user who is typing.
         user: UserId,
     },
+    /// Text was removed without a record.
+    Redacted(Redacted),
     /// The newest records of conversations that the connection's [`Interest`](crate::Interest) does not include.
     Heads(Vec<Head>),
     /// A piece of a streamed message.
@@ -147,6 +149,7 @@ pub(super) fn decode_push(
             let typing: proto::Typing = decode_body(body)?;
             Push::Typing { conversation: decode_conversation_id(&typing.conversation)?, user: UserId(typing.user) }
         }
+        Operation::RedactedHint => Push::Redacted(decode_body::<proto::Redacted>(body)?.try_into()?),
         Operation::Heads => Push::Heads(try_convert_all(decode_body::<proto::Heads>(body)?.heads)?),
         Operation::StreamHint => Push::Stream(decode_body::<proto::StreamPiece>(body)?.try_into()?),
         Operation::Drain => drain_from_wire(decode_body(body)?),

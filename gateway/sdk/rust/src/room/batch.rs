@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use skein_ids::UserId;
+use skein_ids::{SeqId, UserId};
 use skein_model::Watching;
 use skein_protocol::convert::group::room_from_wire;
 use skein_protocol::proto;
@@ -22,6 +22,8 @@ pub struct RoomBatch {
     /// The number of records that were left out since the previous batch. Recalls, edits, bans, changes to the group
     /// and admins' messages never are.
     pub skipped: u64,
+    /// The records of earlier batches that an erasure or a moderator has removed since.
+    pub removed: Vec<SeqId>,
     /// Whether the records are the newest ones, and replace all earlier batches. The first batch has this set.
     pub restarted: bool,
     /// The room's settings after these records.

@@ -54,6 +54,8 @@ struct ThreadedWatched {
     room: Option<proto::GroupSet>,
     #[prost(uint64, tag = "9")]
     opened_seq: u64,
+    #[prost(uint64, repeated, tag = "12")]
+    removed_seqs: Vec<u64>,
 }
 
 impl Position {
@@ -106,7 +108,8 @@ impl Position {
         let absent = watched.upto_seq.saturating_sub(self.upto).saturating_sub(batch.records.len() as u64);
         batch.skipped = std::mem::take(&mut self.skipped) + watched.skipped.min(absent);
         batch.senders = watched.senders.into_iter().map(RoomSender::from_wire).collect();
-        let is_unchanged = !restarted && batch.records.is_empty() && batch.skipped == 0;
+        batch.removed = watched.removed_seqs.into_iter().map(SeqId).collect();
+        let is_unchanged = !restarted && batch.records.is_empty() && batch.removed.is_empty() && batch.skipped == 0;
         (self.upto, self.settings) = (watched.upto_seq, batch.settings.clone());
         Ok(if is_unchanged { Progress::Unchanged } else { Progress::Batch(Box::new(batch)) })
     }

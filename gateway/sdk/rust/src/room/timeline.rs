@@ -60,10 +60,10 @@ impl RoomTimeline {
             *self = RoomTimeline::new(self.messages_max);
         }
         (self.skipped, self.settings) = (self.skipped + batch.skipped, batch.settings);
+        batch.removed.iter().for_each(|seq| self.remove_content(*seq));
         for record in batch.records {
             if let Some(recalled) = record.recalled {
-                self.change(recalled.seq_id, Record::remove_content);
-                self.replace_quotes_of(recalled.seq_id, "");
+                self.remove_content(recalled.seq_id);
             } else if let Some(change) = &record.change {
                 // An edit that has lost its content belongs to a message whose recall follows.
                 if !record.removed {
@@ -91,6 +91,11 @@ impl RoomTimeline {
             let expired = self.messages.remove(index)?;
             self.replace_quotes_of(expired.record.seq_id, "");
         }
+    }
+
+    fn remove_content(&mut self, seq: SeqId) {
+        self.change(seq, Record::remove_content);
+        self.replace_quotes_of(seq, "");
     }
 
     fn change(&mut self, seq: SeqId, change: impl FnOnce(&mut Record)) {

@@ -9,7 +9,7 @@ use skein_ids::{ConversationId, SeqId, UserId};
 use skein_model::Presence;
 use skein_protocol::proto;
 
-use crate::{Conversation, Error, Head, Receipt, Record, Refusal, Signal, Step, StreamSnapshot, User};
+use crate::{Conversation, Error, Head, Receipt, Record, Redacted, Refusal, Signal, Step, StreamSnapshot, User};
 
 /// An event that a session delivers to the application.
 #[derive(Clone, Debug, PartialEq)]
@@ -66,6 +66,9 @@ pub enum Event {
         /// The user who is typing.
         user: UserId,
     },
+    /// An erasure or a moderator has removed text that earlier events may have brought. A device that is offline
+    /// misses this event.
+    Redacted(Redacted),
     /// The presence of a watched user. See [`SessionControl::watch_presence`](crate::SessionControl::watch_presence).
     Presence(Presence),
     /// A notification in the user's system log, decoded. Its [`Event::Record`] follows.

@@ -7,9 +7,9 @@ use skein_model::{Changes, Extras, Quote, ReactionCount};
 use crate::{MessageChange, Record};
 
 impl Record {
-    /// Applies a recall.
+    /// Applies a recall, or another removal.
     pub(crate) fn remove_content(&mut self) {
-        self.removed = true;
+        (self.removed, self.group) = (true, None);
         (self.content, self.extras, self.changes) = (Bytes::new(), Extras::default(), Changes::default());
     }
 

@@ -1,7 +1,9 @@
 //! A store catches up on changes that no record brings.
 
 use skein_client::store::Store;
-use skein_client::{ConversationId, Extras, GroupEdited, HistoryQuery, Quote, SeqId, UserId};
+use skein_client::{
+    ContentField, ContentPlace, ConversationId, Extras, GroupEdited, HistoryQuery, Quote, SeqId, UserId,
+};
 use skein_test_support::wait_for;
 
 use crate::harness::{Server, new_id, new_text, post, post_messages};
@@ -143,6 +145,30 @@ async fn an_erased_text_leaves_a_quote_whose_original_the_store_never_had() {
     .await;
     let bob = server.start_device("bob").await;
     server.wait_until_files_hold("bob", &["a reply"], &["anchovy"]).await;
+    bob.stop().await;
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn what_an_erasure_or_an_admin_removes_leaves_a_connected_device() {
+    let server = Server::start().await;
+    let (alice, mut bob) = (server.connect("alice").await, server.start_device("bob").await);
+    let tokens = alice.register("dora", "dora-demo", new_id()).await.unwrap();
+    let (dora_id, dora) = (tokens.user.id, server.connect_with(tokens.access_token).await);
+    let bob_id = server.login("bob").await.user.id;
+    let group = alice.create_group("team", &[bob_id, dora_id], new_id()).await.unwrap().conversation;
+    let kept = post(&alice, group, &["harmless"]).await;
+    alice.edit_group(group, GroupEdited::Announced("herring".into()), new_id()).await.unwrap();
+    dora.react((group, kept), new_id(), "sardine", false).await.unwrap();
+    bob.wait_for_record(group, post(&dora, group, &["anchovy"]).await).await;
+    server.wait_until_files_hold("bob", &["herring", "sardine", "anchovy"], &[]).await;
+
+    let mut place = ContentPlace::default();
+    place.conversation = Some(group);
+    alice.remove_group_content(ContentField::GroupAnnouncement, place).await.unwrap();
+    server.wait_until_files_hold("bob", &["anchovy"], &["herring"]).await;
+    dora.delete_account("dora-demo", true).await.unwrap();
+    server.wait_until_files_hold("bob", &["harmless"], &["sardine", "anchovy"]).await;
     bob.stop().await;
     server.stop().await;
 }

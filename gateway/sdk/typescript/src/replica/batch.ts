@@ -39,6 +39,8 @@ export type Change =
   | { type: "verified"; conversation: Uint8Array; upTo: bigint; page: VerifiedPage | undefined }
   /** The server has less text than the stored records of this conversation. */
   | { type: "outdated"; key: string }
+  /** The server has removed text that the store may have. */
+  | { type: "redacted"; notice: proto.Redacted }
   /** An encrypted message has opened since it was stored. */
   | { type: "opened"; envelope: Uint8Array; record: proto.Record }
   | { type: "row"; row: proto.Conversation }
@@ -117,6 +119,8 @@ export class Batch {
         return (await this.#load(change.conversation)).verify(change.upTo, change.page);
       case "outdated":
         return (await this.#load(change.key)).markOutdated();
+      case "redacted":
+        return this.#applyRedaction(change.notice);
       case "opened":
         return (await this.#load(change.record.conversation)).replaceWaiting(change.envelope, change.record);
       case "row":
@@ -169,6 +173,13 @@ export class Batch {
     await stored.prepend(page.records, page.first, this.nowMs);
     await stored.save();
     this.hasWaiting ||= stored.hasWaiting;
+  }
+
+  async #applyRedaction(notice: proto.Redacted): Promise<void> {
+    const key = toHex(notice.conversation);
+    // A conversation that has none of the text must not cause a `conversation` event.
+    const stored = this.#conversations.get(key) ?? (await StoredConversation.load(this.transaction, this.user, key));
+    if (await stored.holdsRedacted(notice)) (await this.#load(key)).markOutdated();
   }
 
   #replaceProfiles({ users, found }: Change & { type: "profiles" }): void {

@@ -3,7 +3,8 @@
 // Invariants:
 //
 // - Applying a record twice changes nothing, so tabs that share a store can each apply every record.
-// - An edit's content is stored only with its message and in the row's preview, so a recall removes every version.
+// - An edit's content is stored only with its message and in the row's preview, so a recall removes every version. So
+//   are the texts of reactions.
 // - A quote that has text follows its original: it changes with an edit, and is emptied when the original goes.
 // - If the span passes over records that may have changed a message, the conversation is marked as unverified.
 // - Records are stored outside the span only after a gap that the server cannot read. The span then grows over them.
@@ -16,7 +17,7 @@ import * as proto from "../generated/client_pb.js";
 import { fromHex } from "../ids.js";
 import { isCountable, isMessage, targetOf, unreadableOf } from "../records.js";
 import type { Transaction } from "../store/store.js";
-import { advanceRow, applyChange, excerptOf, hasLostText, isUnread, mentionsUser } from "./rules.js";
+import { advanceRow, applyChange, excerptOf, hasLostText, isRedactedBy, isUnread, mentionsUser } from "./rules.js";
 import {
   SEQ_MAX,
   type Span,
@@ -53,6 +54,8 @@ export type VerifiedPage = proto.HistoryReply & { fromSeq: bigint };
 
 /** Above this many records after the read cursor, unread counts are estimated instead of counted. */
 const RECOUNT_RECORDS_MAX = 10_000n;
+
+const SEARCH_PAGE_RECORDS = 500;
 
 export class StoredConversation {
   /** The ranges that this transaction removed. */
@@ -136,6 +139,21 @@ export class StoredConversation {
     this.#markUnverified(max(this.span?.last ?? 0n, this.row?.last?.seqId ?? 0n));
   }
 
+  /** Whether a stored record, or the preview, has text that a notice names. */
+  async holdsRedacted(notice: proto.Redacted): Promise<boolean> {
+    const isNamed = (record: proto.Record | undefined) => record !== undefined && isRedactedBy(record, notice);
+    if (isNamed(this.row?.last)) return true;
+    for (const seqId of notice.seqIds) if (isNamed(await this.getRecord(seqId))) return true;
+    for (let next = notice.user === 0n ? undefined : 0n; next !== undefined;) {
+      const range = records.between([this.key], next, SEQ_MAX);
+      const page = await records.scan(this.transaction, range, { limit: SEARCH_PAGE_RECORDS });
+      if (page.some(isNamed)) return true;
+      const last = page.at(SEARCH_PAGE_RECORDS - 1);
+      next = last && last.seqId + 1n;
+    }
+    return false;
+  }
+
   /** Makes the stored messages agree with a page that was read while they were unverified to `upTo`. */
   async verify(upTo: bigint, page: VerifiedPage | undefined): Promise<void> {
     const mark = await unverified.get(this.transaction, [this.key]);
@@ -153,6 +171,7 @@ export class StoredConversation {
     for (const stored of (await this.#scan(page.nextFromSeq + 1n, page.fromSeq)).reverse()) {
       const record = current.get(stored.seqId);
       if (isMessage(stored)) await this.#verifyMessage(stored, record);
+      else if (stored.reacted?.counts.length || stored.reacted?.reaction) await this.#put(withoutChange(stored));
       else if (record && hasLostText(stored, record)) await this.#update(record);
     }
   }
@@ -293,7 +312,7 @@ export class StoredConversation {
 
   async #insert(record: proto.Record, nowMs: number): Promise<void> {
     if (!this.isVisible(record, nowMs)) return;
-    await this.#put(record.edited ? { ...record, content: new Uint8Array(), extras: undefined } : record);
+    await this.#put(withoutChange(record));
     this.#scheduleExpiry(record);
   }
 
@@ -422,6 +441,12 @@ export class StoredConversation {
   #scan(fromSeq: bigint, toSeq: bigint): Promise<proto.Record[]> {
     return records.scan(this.transaction, records.between([this.key], fromSeq, toSeq));
   }
+}
+
+/** An edit or a reaction is stored as a mere reference to its message, which has its text. */
+function withoutChange(record: proto.Record): proto.Record {
+  if (record.reacted) return { ...record, reacted: { ...record.reacted, reaction: "", counts: [] } };
+  return record.edited ? { ...record, content: new Uint8Array(), extras: undefined } : record;
 }
 
 /** Whether two copies of a message agree in everything that can change. */

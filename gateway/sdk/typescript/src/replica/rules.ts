@@ -10,9 +10,7 @@ const EXCERPT_CHARS = 100;
 
 /** Returns `message` after an edit, a recall or a reaction. `message` may already include the change. */
 export function applyChange(message: proto.Record, change: proto.Record, user: bigint): proto.Record {
-  if (change.recalled) {
-    return { ...message, removed: true, content: new Uint8Array(), extras: undefined, changes: undefined };
-  }
+  if (change.recalled) return withoutContent(message);
   if (message.removed || change.removed) return message;
   const changes = message.changes ?? create(proto.ChangesSchema);
   if (change.reacted) {
@@ -25,6 +23,10 @@ export function applyChange(message: proto.Record, change: proto.Record, user: b
   // An encrypted message may open in one version, and not in another.
   const { kind } = (unreadableOf(message) ?? unreadableOf(change)) ? (change.edited ?? message) : message;
   return { ...message, kind, content, extras, changes: { ...changes, edits, editedAtMs } };
+}
+
+export function withoutContent(message: proto.Record): proto.Record {
+  return { ...message, removed: true, content: new Uint8Array(), extras: undefined, changes: undefined };
 }
 
 /** The text with which a reply quotes a message, or the version that an edit brings. */
@@ -85,6 +87,14 @@ export function hasLostText(stored: proto.Record, current: proto.Record | undefi
   if (current.removed || (stored.extras?.replyTo?.preview && !current.extras?.replyTo?.preview)) return true;
   if (stored.kind !== Kind.MergedForward && !stored.group) return false;
   return !equals(proto.RecordSchema, stored, { ...stored, content: current.content, group: current.group });
+}
+
+/** Whether a record may have text that a notice says is gone. */
+export function isRedactedBy(record: proto.Record, { user, seqIds }: proto.Redacted): boolean {
+  if (record.removed) return false;
+  const quote = record.extras?.replyTo?.preview ? record.extras.replyTo : undefined;
+  const isByUser = user !== 0n && ((isCountable(record) && record.sender === user) || quote?.sender === user);
+  return isByUser || seqIds.some((seqId) => seqId === record.seqId || seqId === quote?.seqId);
 }
 
 /** Whether a record above the read cursor counts as unread. */

@@ -5,7 +5,7 @@
 
 import type * as proto from "../generated/client_pb.js";
 import { isMessage, targetOf } from "../records.js";
-import { applyChange, excerptOf, withQuotedText } from "../replica/rules.js";
+import { applyChange, excerptOf, withQuotedText, withoutContent } from "../replica/rules.js";
 import { type RoomMessage, type RoomSettings, Watching } from "./room.js";
 
 const MESSAGES_MAX = 200;
@@ -30,7 +30,7 @@ export class Tail {
   }
 
   /** Takes a reply or a push, and returns the records that are new. */
-  apply({ records, senders, skipped, uptoSeq, restarted, room }: proto.Watched): proto.Record[] {
+  apply({ records, senders, skipped, uptoSeq, restarted, room, removedSeqs }: proto.Watched): proto.Record[] {
     const fresh = records.filter(({ seqId }) => seqId > this.uptoSeq);
     if (restarted) [this.messages, this.#skippedAtEnd] = [[], 0];
     let [unplaced, previous] = [Number(skipped), this.uptoSeq];
@@ -40,6 +40,7 @@ export class Tail {
       previous = record.seqId;
       this.#applyRecord(record);
     }
+    for (const seqId of removedSeqs) this.#removeContent(seqId);
     this.#skippedAtEnd += unplaced;
     this.skipped += Number(skipped);
     this.uptoSeq = uptoSeq;
@@ -73,6 +74,11 @@ export class Tail {
     } else if (record.group?.what.case === "set") {
       this.#changeSettings(record.group.what.value);
     }
+  }
+
+  #removeContent(seqId: bigint): void {
+    this.#update((record) => record.seqId === seqId && !record.removed && withoutContent(record));
+    this.#replaceQuotesOf(seqId, "");
   }
 
   #find(seqId: bigint): RoomMessage | undefined {

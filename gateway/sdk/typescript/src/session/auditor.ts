@@ -1,5 +1,5 @@
-// Searches the store for text that the server has removed without a record: by an erasure, or by a recall in a group
-// that the user has left. A conversation with such text is marked as unverified, and `verify.ts` corrects it.
+// Searches the store for text whose removal this device was not told of: while it was offline, or in a group that the
+// user has left. A conversation with such text is marked as unverified, and `verify.ts` corrects it.
 //
 // A round walks through all stored records. An erasure removes everything that its user has written until then, so one
 // message that the server still has vouches for that sender's later ones, and most records need no request. Only left
@@ -141,10 +141,10 @@ export class Auditor {
     return (await this.#compare(connection, page.records.filter(hasRemovableText))) ?? page.nextSeq;
   }
 
-  /** A forward, or a quote of a message that is not stored, has the text of somebody else. */
-  #isVouchedFor({ kind, sender, sentAtMs, extras }: proto.Record, firstSeq: bigint): boolean {
+  /** A forward, or a quote of a message that is not stored, has the text of somebody else. A group's text can go alone. */
+  #isVouchedFor({ kind, sender, sentAtMs, extras, group }: proto.Record, firstSeq: bigint): boolean {
     const quote = extras?.replyTo;
-    if (kind === Kind.MergedForward || (quote?.preview && quote.seqId < firstSeq)) return false;
+    if (group || kind === Kind.MergedForward || (quote?.preview && quote.seqId < firstSeq)) return false;
     return (this.#vouchedSinceMs.get(sender) ?? SEQ_MAX) <= sentAtMs;
   }
 

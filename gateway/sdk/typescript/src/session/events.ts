@@ -30,6 +30,8 @@ export interface SessionEvents {
   update: proto.Record;
   /** These records expired, or were hidden, cleared or trimmed. */
   remove: RecordRange;
+  /** An erasure or a moderator has removed text. The store follows by itself; read again what the app has fetched. */
+  redacted: proto.Redacted;
   /** Records were stored after a gap that the server cannot read. `message` and `record` follow once it is repaired. */
   gap: RecordsAfterGap;
   conversation: proto.Conversation;
@@ -57,6 +59,7 @@ export function createSessionEmitter(): Emitter<SessionEvents> {
     record: new Set(),
     update: new Set(),
     remove: new Set(),
+    redacted: new Set(),
     gap: new Set(),
     conversation: new Set(),
     profile: new Set(),

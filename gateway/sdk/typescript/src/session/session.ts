@@ -246,11 +246,6 @@ export class Session {
     if (operation === "conversation.open") {
       await this.#replica.submit([{ type: "row", row: clone(proto.ConversationSchema, reply as proto.Conversation) }]);
     }
-    // No record tells which earlier ones the server has hidden.
-    const { field, conversation } = checked as proto.RemoveContent;
-    if (operation === "group.remove_content" && field.startsWith("group.")) {
-      await this.#replica.submit([{ type: "outdated", key: toHex(conversation) }]);
-    }
     return reply;
   }
 
@@ -500,11 +495,18 @@ export class Session {
   #handlePush(push: Push): void {
     if (push.name === "push.typing") this.#emit("typing", push.body);
     else if (push.name === "push.presence") for (const user of push.body.presences) this.#emit("presence", user);
+    else if (push.name === "push.redacted") this.#followRedaction(push.body);
     else if (push.name === "push.stream") this.#streams.pushed(push.body);
     else if (push.name === "push.watched") this.#rooms.pushed(push.body);
     else if (push.name === "push.call") this.#calls.pushed(push.body);
     else if (push.name === "push.call_signal") this.#calls.signalled(push.body);
     else this.#receiver.pushed(push);
+  }
+
+  #followRedaction(notice: proto.Redacted): void {
+    // Only the store can fail here, and that ends the session.
+    this.#replica.submit([{ type: "redacted", notice }]).catch(() => undefined);
+    this.#emit("redacted", notice);
   }
 
   /** The server does not deliver a message to the connection that sent it, so a member's post comes from its ack. */

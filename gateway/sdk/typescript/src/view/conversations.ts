@@ -57,6 +57,9 @@ export class Conversations {
     this.memberLists = new Cache(store, "members", { connection, fetch: (id) => this.fetchMembers(fromHex(id)) });
     this.pinLists = new Cache(store, "pins", { connection, fetch: (id) => this.fetchPins(fromHex(id)) });
     session.on("conversation", (row) => void this.rowUpdates.add(row));
+    session.on("redacted", ({ conversation }) => {
+      for (const cache of [this.groups, this.memberLists]) cache.invalidate(toHex(conversation));
+    });
     session.on("reset", () => void this.load().catch(ignore));
     session.on("record", (record) => this.invalidateDetails(record));
     session.on("remove", ({ conversation }) => this.pinLists.invalidate(toHex(conversation)));

@@ -28,6 +28,7 @@ export class Nicknames {
       (await (await this.requests.add(key)).get(parseKey(key).group))?.get(key) ?? "";
     this.cache = new Cache(store, "nickname", { connection, fetch });
     session.on("record", (record) => this.applyRecord(record));
+    session.on("redacted", ({ conversation, user }) => this.cache.invalidate(formatKey(toHex(conversation), user)));
   }
 
   /** Empty if the member has none, and undefined until that is known. */

@@ -53,6 +53,7 @@ export class People {
     this.contactList = new Cache(store, "contacts", { connection, fetch: () => this.fetchContacts() });
     this.nicknames = new Nicknames(session, store, earlyConnection);
     this.followProfiles();
+    session.on("redacted", ({ user }) => this.refreshProfile(user));
     session.on("record", (record) => {
       if (!isSystemLog(record.conversation)) return;
       this.contactList.invalidate("all");

@@ -11,8 +11,9 @@ import { isMessage, targetOf, threadOf, unreadableOf } from "../records.js";
 import type { RecordRange, RecordsAfterGap } from "../replica/conversation.js";
 import type { PendingMessage } from "../replica/pending.js";
 import type { HistoryPage, HistoryQuery } from "../replica/queries.js";
-import { applyChange, excerptOf, isUnread, withQuotedText } from "../replica/rules.js";
+import { applyChange, excerptOf, isRedactedBy, isUnread, withQuotedText } from "../replica/rules.js";
 import type { Session } from "../session/session.js";
+import { ignore } from "./ignore.js";
 import { Receipts } from "./receipts.js";
 import { isShown, unwrapSystemMessage } from "./records.js";
 import type { SessionView } from "./session-view.js";
@@ -85,6 +86,9 @@ export class Timeline {
       session.on("gap", (gap) => isHere(gap) && this.applyGap(gap)),
       session.on("update", (message) => isHere(message) && this.change((slice) => this.applyUpdate(slice, message))),
       session.on("remove", (range) => isHere(range) && this.change((slice) => this.applyRemoval(slice, range))),
+      session.on("redacted", (notice) => {
+        if (isHere(notice)) this.rereadRedacted(notice).catch(ignore);
+      }),
       session.on("reset", () => this.jumpToNewest()),
       // Only stored messages open by themselves.
       session.on(
@@ -281,6 +285,18 @@ export class Timeline {
     return { ...slice, rows: rows.filter((row) => row.seqId !== message.seqId || this.hasRow(row)) };
   }
 
+  /** Reads the rows again that a notice names. The session does that only for those that it has stored. */
+  private async rereadRedacted(notice: proto.Redacted): Promise<void> {
+    let left = this.slice.peek()?.rows.filter((row) => isRedactedBy(row, notice)) ?? [];
+    while (left[0]) {
+      const request = { conversation: this.conversation, fromSeq: left[0].seqId, limit: PAGE_RECORDS };
+      const { records, nextFromSeq } = await this.session.call("message.history", request);
+      const named = records.filter((record) => left.some((row) => row.seqId === record.seqId));
+      this.change((slice) => named.reduce((changed, record) => this.applyUpdate(changed, record), slice));
+      left = left.slice(1).filter((row) => nextFromSeq !== 0n && row.seqId >= nextFromSeq);
+    }
+  }
+
   private applyRemoval(slice: Slice, { fromSeq, toSeq }: RecordRange): Slice {
     this.summaries.noteRemoval(slice.rows, fromSeq, toSeq);
     return { ...slice, rows: slice.rows.filter((row) => row.seqId < fromSeq || row.seqId > toSeq) };
@@ -348,15 +364,11 @@ function isWaiting(row: proto.Record): boolean {
   return unreadableOf(row) === "waiting";
 }
 
-/** After a long absence, the session can find a recall or an edit whose own record the server no longer has. */
+/** A message can change without a record, as by an erasure, or with one that the server no longer has. */
 function replaceRow(slice: Slice, message: proto.Record): Slice {
   const countEdits = (record: proto.Record) => record.changes?.edits ?? 0;
-  const update = (row: proto.Record) => {
-    if (message.removed || countEdits(message) > countEdits(row)) return message;
-    if (isWaiting(row) && countEdits(message) === countEdits(row)) return message;
-    // The quote of the same version of a reply changes with the quoted message.
-    return countEdits(message) === countEdits(row) && !row.removed ? { ...row, extras: message.extras } : row;
-  };
+  const isCurrent = (row: proto.Record) => message.removed || (!row.removed && countEdits(message) >= countEdits(row));
+  const update = (row: proto.Record) => (isCurrent(row) ? unwrapSystemMessage(message) : row);
   return { ...slice, rows: slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row)) };
 }
 

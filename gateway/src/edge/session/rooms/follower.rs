@@ -16,6 +16,7 @@ use skein_protocol::limits::ANSWER_WITHIN;
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::batch::Batch;
+use super::removals::{CHECKED_RECORDS, KnownRemovals};
 use super::viewer::Terms;
 use super::{Feed, FeedKey, FeedState, Table, check_guests_are_allowed, read_room};
 use crate::backend::Caller;
@@ -23,6 +24,7 @@ use crate::config::Rate;
 use crate::edge::connection::WakeUrgency;
 use crate::edge::session::Gateway;
 use crate::edge::session::wake::Wakeups;
+use crate::wire::body::parse;
 use crate::wire::operation::Operation;
 use crate::wire::{convert, proto};
 
@@ -35,6 +37,8 @@ const INTERVAL_PER_VIEWER: Duration = Duration::from_micros(50);
 const INTERVAL_PER_ROOM: Duration = Duration::from_millis(1);
 /// The number of batches that are kept for new viewers, whose own read may be older than the follower's.
 const RECENT_BATCHES: usize = 4;
+/// The number of reads from one check for removed records to the next: 10 s, or up to 100 s on a busy gateway.
+const READS_PER_CHECK: u64 = 100;
 /// The number of viewers that are served between two yields to the runtime.
 const VIEWERS_PER_YIELD: usize = 64;
 
@@ -45,6 +49,7 @@ struct Follower {
     allowance: (f64, Instant),
     /// Whether a viewer has yet to get the newest batch.
     has_waiting_viewers: bool,
+    removals: KnownRemovals,
 }
 
 /// Starts following a room after the record `upto`.
@@ -52,15 +57,18 @@ pub(super) fn start(gateway: &Arc<Gateway>, key: FeedKey, upto: SeqId) -> Arc<Fe
     let state = FeedState { upto, recent: Default::default(), viewers: Default::default(), has_joiners: false };
     let feed = Arc::new(Feed { key, state: Mutex::new(state) });
     let allowance = (f64::MAX, Instant::now());
-    gateway
-        .spawn(Follower { gateway: gateway.clone(), feed: feed.clone(), allowance, has_waiting_viewers: false }.run());
+    let removals = KnownRemovals::default();
+    gateway.spawn(
+        Follower { gateway: gateway.clone(), feed: feed.clone(), allowance, has_waiting_viewers: false, removals }
+            .run(),
+    );
     feed
 }
 
 impl Follower {
     async fn run(mut self) {
         let mut due = Instant::now() + INTERVAL_MIN;
-        loop {
+        for reads in 1u64.. {
             sleep_until(due).await;
             let Some((caller, interval)) = self.plan_read() else { return };
             due = Instant::now() + interval;
@@ -75,6 +83,37 @@ impl Follower {
                 Err(fault) => return self.end(fault).await,
             }
             self.serve_viewers().await;
+            if reads.is_multiple_of(READS_PER_CHECK) {
+                self.announce_removals(caller).await;
+            }
+        }
+    }
+
+    /// Reads the newest records again, and tells the viewers which have been removed. A failure waits for the next check.
+    async fn announce_removals(&mut self, caller: Caller) {
+        let (FeedKey { room, audience, .. }, limit) = (self.feed.key, CHECKED_RECORDS);
+        let conversation = convert::id_bytes(room.0);
+        let request = proto::WatchGroup { conversation: conversation.clone(), limit, ..Default::default() };
+        let reply = timeout(ANSWER_WITHIN, read_room(&self.gateway, audience, caller, &request)).await;
+        let Ok(Ok(newest)) = reply.map(|reply| parse::<proto::Watched>(reply?)) else { return };
+        let removed_seqs = self.removals.update(&newest.records);
+        if removed_seqs.is_empty() {
+            return;
+        }
+        let mut push = proto::Watched { conversation, removed_seqs, ..Default::default() };
+        let viewers = Vec::from_iter(self.feed.state.lock().viewers.keys().copied());
+        for some in viewers.chunks(VIEWERS_PER_YIELD) {
+            self.push_to(some, &mut push);
+            give_way().await;
+        }
+    }
+
+    /// Sends a push without records, which leaves each viewer where they are.
+    fn push_to(&self, viewers: &[ConnectionId], push: &mut proto::Watched) {
+        let state = self.feed.state.lock();
+        for viewer in viewers.iter().filter_map(|id| state.viewers.get(id)) {
+            push.upto_seq = viewer.position.upto.0;
+            viewer.connection.push(Operation::Watched, &*push);
         }
     }
 

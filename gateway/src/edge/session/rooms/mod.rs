@@ -15,6 +15,7 @@
 
 mod batch;
 mod follower;
+mod removals;
 mod viewer;
 
 use std::collections::{BTreeMap, VecDeque};

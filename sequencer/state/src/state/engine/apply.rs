@@ -21,7 +21,7 @@ use super::prefetch_sends::SendPrefetcher;
 use crate::command::batch::{self, CommandView};
 use crate::row::{ConversationRow, Floor, Key, MergedSpan, OwnRow};
 use crate::state::{ShardState, changed_by, keys};
-use crate::{Applied, Command, CommittedRecord, Level, Malformed, Outcome, Refusal, Stored};
+use crate::{Applied, Command, CommittedRecord, Level, Malformed, Outcome, Redacted, Refusal, Stored};
 
 /// A record that has passed validation and is ready to be appended to its conversation.
 pub(in crate::state) struct ValidatedRecord {
@@ -183,9 +183,14 @@ impl ShardState {
             Command::ChangeCall(change) => self.change_call(&change, offset, out),
             Command::Device(step) => self.apply_device_command(*step, out),
             Command::ChangeKeys(change) => self.change_keys(&change, offset, out),
-            Command::Erase { user } => self.begin_user_erasure(user, out.index),
+            Command::Erase { user } => {
+                self.begin_user_erasure(user, out.index).inspect(|_| out.redacted.push(Redacted::User(user)))
+            }
             Command::Erased { user, upto } => Ok(self.finish_user_erasure(user, upto)),
-            Command::Redact(step) => Ok(self.redact(*step, out.index)),
+            Command::Redact(step) => {
+                out.redacted.extend(step.shown_text());
+                Ok(self.redact(*step, out.index))
+            }
             Command::Retain { conversation, retention } => self.set_retention(conversation, retention),
             Command::Import(step) => self.import(*step, offset, out),
             Command::People(people) => self.apply_account_command(*people, out),

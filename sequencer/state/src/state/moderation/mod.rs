@@ -6,7 +6,7 @@ mod report;
 use skein_model::ReportStatus;
 
 use super::ShardState;
-use crate::{Applied, ModerationStep, Outcome, Refusal};
+use crate::{Applied, ModerationStep, Outcome, Redacted, Refusal};
 
 impl ShardState {
     pub(super) fn apply_moderation_command(
@@ -31,7 +31,9 @@ impl ShardState {
             }
             ModerationStep::ClearProfile { user, field } => self.clear_profile_field(user, field, out),
             ModerationStep::ClearGreeting { to, from } => self.clear_greeting(to, from, out),
-            ModerationStep::HideRecords { conversation, seqs } => self.hide_records(conversation, &seqs, out.index),
+            ModerationStep::HideRecords { conversation, seqs } => self
+                .hide_records(conversation, &seqs, out.index)
+                .inspect(|_| out.redacted.extend(seqs.iter().map(|seq| Redacted::Record(conversation, *seq)))),
         }
     }
 }

@@ -41,8 +41,9 @@ function followMessage(session: Session, chat: ChatState, seqId: bigint, show: (
       if ((edited ?? recalled)?.seqId === seqId && toHex(conversation) === chat.id) reread();
     }),
     session.on("update", (message) => {
-      if (message.seqId === seqId && message.removed && toHex(message.conversation) === chat.id) reread();
+      if (message.seqId === seqId && toHex(message.conversation) === chat.id) reread();
     }),
+    session.on("redacted", ({ conversation }) => toHex(conversation) === chat.id && reread()),
     session.on("remove", ({ conversation, fromSeq, toSeq }) => {
       if (fromSeq <= seqId && seqId <= toSeq && toHex(conversation) === chat.id) reread();
     }),

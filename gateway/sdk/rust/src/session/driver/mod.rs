@@ -447,6 +447,7 @@ impl Driver {
                 out.push(Event::Draining { reason });
             }
             Push::Typing { conversation, user } => out.push(Event::Typing { conversation, user }),
+            Push::Redacted(notice) => out.push(Event::Redacted(notice)),
             Push::Presences(changed) => {
                 // A watch's response that is still waiting must not overwrite the change.
                 let watched = established.presences.try_recv().unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Finds stored text that the server has removed without telling this device.
+//! Finds stored text that the server has removed without a record. A connected member gets a notice of that. For the
+//! notices that this device has missed:
 //!
 //! - An erasure removes all that a user has written so far. So a *probe* reads their oldest stored message, and their
 //!   oldest quote. If that text is gone, all stored messages with their text are compared with the server's (`verify`).
@@ -17,7 +18,7 @@ use super::nicknames::want_nickname;
 use super::people::decode_user;
 use super::verify::page_query;
 use super::{Store, StoreError, Tables, encode_skipped};
-use crate::{HistoryQuery, Record, ThreadedPage};
+use crate::{HistoryQuery, Record, Redacted, ThreadedPage};
 
 impl Store {
     /// Lists at most `limit` users whose text is stored.
@@ -59,7 +60,7 @@ impl Store {
             let Some(after) = tables.find_message(conversation, seq)? else { return Ok(false) };
             let (before, after) = (authors_of(&before), authors_of(&after));
             let erased = [before.0.filter(|_| after.0.is_none()), before.1.filter(|_| after.1.is_none())];
-            erased.into_iter().flatten().try_for_each(|user| tables.distrust_text_of(user))?;
+            erased.into_iter().flatten().try_for_each(|user| tables.distrust_text_of(user, None))?;
             Ok(before != after)
         })
     }
@@ -117,18 +118,25 @@ impl Store {
 }
 
 impl Tables<'_> {
-    /// Makes the client read everything again that holds a user's text.
-    fn distrust_text_of(&self, user: i64) -> Result<(), StoreError> {
+    /// Makes the client read again what a notice names.
+    pub(super) fn apply_redaction(&self, notice: &Redacted) -> Result<(), StoreError> {
+        notice.seq_ids.iter().try_for_each(|&seq| self.mark_message_stale(notice.conversation, seq))?;
+        notice.user.map_or(Ok(()), |user| self.distrust_text_of(user.0.cast_signed(), Some(notice.conversation)))
+    }
+
+    /// Makes the client read everything again that holds a user's text, in one conversation or in all.
+    fn distrust_text_of(&self, user: i64, only_in: Option<ConversationId>) -> Result<(), StoreError> {
+        let key = (user, only_in.map(|conversation| conversation.to_bytes()));
         let sql = "SELECT conversation, min(seq_id), max(seq_id) FROM messages \
-                   WHERE author = ?1 OR quoted_author = ?1 GROUP BY conversation";
+                   WHERE (author = ?1 OR quoted_author = ?1) AND ifnull(conversation = ?2, 1) GROUP BY conversation";
         let decode = |row: &rusqlite::Row<'_>| Ok((decode_position(row)?, SeqId(row.get(2)?)));
-        for ((conversation, first), last) in self.query_all(sql, (user,), decode)? {
+        for ((conversation, first), last) in self.query_all(sql, key, decode)? {
             if let Some(mut row) = self.find_conversation(conversation)? {
                 row.mark_unverified(first, last);
                 self.save_conversation(&row)?;
             }
         }
-        self.execute("UPDATE nicknames SET is_stale = 1 WHERE user = ?1", (user,))?;
+        self.execute("UPDATE nicknames SET is_stale = 1 WHERE user = ?1 AND ifnull(conversation = ?2, 1)", key)?;
         self.execute("UPDATE profiles SET read_at = 0 WHERE user = ?1", (user,))
     }
 }

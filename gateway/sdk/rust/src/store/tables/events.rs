@@ -57,6 +57,7 @@ impl Tables<'_> {
             Event::Row(state) => self.apply_state(state),
             Event::Head(head) => self.apply_head(head),
             Event::Receipt(receipt) => self.apply_receipt(receipt),
+            Event::Redacted(notice) => self.apply_redaction(notice),
             Event::Stream(snapshot) => self.apply_stream(snapshot),
             Event::Told(step) => self.advance_cursor(*step),
             Event::Reset { history, keep } => self.discard_data_lost_in_server_restore(history, keep),
@@ -127,7 +128,11 @@ impl Tables<'_> {
         if record.removed {
             return self.mark_message_stale(record.conversation, seq);
         }
+        let reactions = message.changes.reactions.len();
         message.apply_change(record, self.user);
+        if message.changes.reactions.len() < reactions {
+            self.count_removal()?;
+        }
         if is_edit {
             self.correct_quote(&mut message)?;
             self.update_quotes_of(seq, &message)?;

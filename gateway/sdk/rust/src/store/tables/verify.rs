@@ -8,7 +8,7 @@
 
 use std::collections::BTreeSet;
 
-use skein_ids::{ConversationId, SeqId};
+use skein_ids::{ConversationId, RecordKind, SeqId};
 
 use super::conversation_row::ConversationRow;
 use super::conversations::decode_row;
@@ -147,7 +147,7 @@ impl Tables<'_> {
             if self.replace_message(row, record.clone())? {
                 self.save_thread_and_call(&record, &page.roots)?;
                 gone.remove(&seq);
-                edited.extend((record.changes.edits > 0).then_some(record));
+                edited.extend((record.changes.edits > 0 || record.kind == RecordKind::MERGED).then_some(record));
             }
         }
         edited.iter().try_for_each(|message| self.update_quotes_of(message.seq_id, message))?;
