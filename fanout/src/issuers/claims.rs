@@ -19,6 +19,7 @@ pub(super) fn identity_in(claims: &Claims, options: &IssuerOptions, now: TimeMs)
         return Err(Cause::Party(excerpt(claims.get("azp"))));
     }
     check_validity_period(claims, now)?;
+    check_is_signed_in(claims, options)?;
     let subject = claims.get("sub").and_then(Value::as_str).filter(|subject| !subject.is_empty());
     Ok(Identity {
         issuer: options.issuer.clone(),
@@ -54,6 +55,17 @@ fn check_validity_period(claims: &Claims, now: TimeMs) -> Result<(), Cause> {
     }
     let left = ahead("exp")?;
     if left > -LEEWAY_SECONDS { Ok(()) } else { Err(Cause::Expired(-left)) }
+}
+
+/// Some providers issue ordinary tokens to people who have not signed in: Clerk to one who still owes a step, and
+/// Supabase and Firebase to anonymous visitors.
+fn check_is_signed_in(claims: &Claims, options: &IssuerOptions) -> Result<(), Cause> {
+    let has = |claim, value: Value| find(claims, claim) == Some(&value);
+    if has("sts", "pending".into()) {
+        return Err(Cause::Pending);
+    }
+    let is_anonymous = has("is_anonymous", true.into()) || has("firebase.sign_in_provider", "anonymous".into());
+    if is_anonymous && !options.allow_anonymous { Err(Cause::Anonymous) } else { Ok(()) }
 }
 
 /// Other users see the name, so an email address is used whole only if `name_claim` is `email`.

@@ -28,6 +28,8 @@ pub struct IssuerOptions {
     pub name_claim: String,
     /// Whether to create an account when a user first signs in.
     pub create_users: bool,
+    /// Whether to accept the issuer's anonymous users, who have proved nothing.
+    pub allow_anonymous: bool,
 }
 
 impl Default for IssuerOptions {
@@ -41,6 +43,7 @@ impl Default for IssuerOptions {
             ca_file: PathBuf::new(),
             name_claim: "preferred_username".into(),
             create_users: false,
+            allow_anonymous: false,
         }
     }
 }

@@ -43,6 +43,10 @@ pub(super) enum Cause {
     NotYetValid(f64),
     #[error("it is a logout token or a security event")]
     Purpose,
+    #[error("its session is pending (sts): the user still owes the issuer a step, such as a second factor")]
+    Pending,
+    #[error("its user is anonymous; to admit anyone who asks, set allow_anonymous")]
+    Anonymous,
 }
 
 /// When each kind of cause was last logged.

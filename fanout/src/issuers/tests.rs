@@ -190,6 +190,26 @@ async fn each_refusal_has_a_cause_that_names_the_remedy() {
 }
 
 #[tokio::test]
+async fn a_pending_session_never_signs_in_and_an_anonymous_user_only_if_allowed() {
+    let signer = Signer::ed25519("d", 1);
+    for allow_anonymous in [false, true] {
+        let world = start_mock_issuer_with_options(&[&signer], IssuerOptions { allow_anonymous, ..options() }).await;
+        for (claim, value, is_accepted) in [
+            ("sts", json!("active"), true),
+            ("sts", json!("pending"), false),
+            ("is_anonymous", json!(false), true),
+            ("is_anonymous", json!(true), allow_anonymous),
+            ("firebase", json!({ "sign_in_provider": "password" }), true),
+            ("firebase", json!({ "sign_in_provider": "anonymous" }), allow_anonymous),
+        ] {
+            let mut claims = world.claims();
+            claims[claim] = value;
+            assert_eq!(world.accepts_token(&signer.sign(&claims)).await, is_accepted, "{claims}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_shared_secret_is_taken_from_a_file_but_never_from_a_server() {
     let secret = [7; 32];
     let signer = Signer { id: "s", algorithm: Algorithm::HS256, key: EncodingKey::from_secret(&secret).unwrap() };
