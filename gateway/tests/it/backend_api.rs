@@ -253,7 +253,7 @@ async fn a_backend_creates_lists_and_searches_users_and_mints_their_tokens() {
     assert_eq!(everyone, key.list_names("", 500).await);
     assert!(names.iter().all(|name| everyone.contains(name)), "{everyone:?}");
 
-    let minted = key.ok("user.mint_tokens", json!({"names": ["ann"]})).await;
+    let minted = key.ok("user.mint_tokens", json!({"names": ["Ann"]})).await;
     let as_ann = key.with_bearer(&text(&minted["tokens"][0]["access_token"]));
     as_ann.ok("profile.set", json!({"nickname": "安娜 Straße"})).await;
     for query in ["安娜", "strasse", "aNN"] {

@@ -30,10 +30,9 @@ async fn an_external_id_names_exactly_one_person() {
     assert!(taken.ends_with(&format!("name_taken: the external id belongs to user {ann}")), "{taken}");
     let cam = key.create_user("cam").await;
 
-    let minted = key.ok("user.mint_tokens", json!({"names": ["CAM"], "external_ids": ["aB3x", "Ab3X"]})).await;
+    let minted = key.ok("user.mint_tokens", json!({"names": ["cam"], "external_ids": ["aB3x", "Ab3X"]})).await;
     assert_eq!([0, 1, 2].map(|at| text(&minted["tokens"][at]["user"])), [cam.as_str(), &ben, &ann]);
-    let inexact =
-        [json!({"external_ids": ["ab3x"]}), json!({"names": ["ann"]}), json!({"names": ["CAM"], "exact_names": true})];
+    let inexact = [json!({"external_ids": ["ab3x"]}), json!({"names": ["ann"]}), json!({"names": ["CAM"]})];
     for request in inexact {
         assert_begins(key.refusal("user.mint_tokens", request).await, "404 no_such_user");
     }
@@ -76,6 +75,37 @@ async fn an_external_id_names_exactly_one_person() {
     let found = key.ok("user.find", json!({"names": names})).await;
     let ids: Vec<&Value> = found["users"].as_array().unwrap().iter().map(|user| &user["external_id"]).collect();
     assert_eq!(ids, ["r"], "{found}");
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_keys_names_match_exactly_and_a_users_in_any_case() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let admin = Api::admin(&node);
+    let key = admin.create_key("shop", &["users", "tokens", "act-as", "operator"]).await;
+    key.create_user("Ab3X").await;
+    key.create_user("ben").await;
+    let (acting, ben) = (key.acting_as("ben"), mint(&key, json!({"names": ["ben"]})).await);
+    for (name, is_exact) in [("aB3x", false), ("Ａb3X", false), ("Ab3X", true)] {
+        let (one, list, status) = (json!({"name": name}), json!({"names": [name]}), if is_exact { 200 } else { 404 });
+        for (api, operation, request) in [
+            (&key, "user.mint_tokens", &list),
+            (&key, "admin.inspect_user", &one),
+            (&key.acting_as(name), "conversation.list", &json!({})),
+            (&acting, "conversation.open", &one),
+            (&admin, "admin.mint_tokens", &list),
+        ] {
+            assert_eq!(api.post(operation, request.clone()).await.0, status, "{operation} of {name}");
+        }
+        for (api, is_found) in [(&key, is_exact), (&acting, is_exact), (&ben, true)] {
+            for (operation, field) in [("user.find", "users"), ("profile.get", "profiles")] {
+                let found = api.ok(operation, list.clone()).await;
+                assert_eq!(found[field] != json!([]), is_found, "{operation} of {name}");
+            }
+        }
+    }
+    assert_begins(admin.refusal("admin.erase_user", json!({"name": "aB3x"})).await, "404 no_such_user");
     node.drain().await;
 }
 

@@ -5,7 +5,6 @@
 //!
 //! - An id is compared byte for byte, and belongs to at most one account at a time.
 //! - Lookups are linearizable, so an id that was freed or moved never leads to its former account.
-//! - An account that has an id is never chosen by a name that is spelled differently from its own.
 
 use logstore::id::{ClientMsgId, ConversationId, UserId};
 use sequencer::state::{ExternalIdRow, StateView, name_home};
@@ -53,12 +52,11 @@ impl Accounts {
         self.core.map_on_shards(users, |user| ConversationId::system(*user), read).await
     }
 
-    /// Like [`Accounts::named`], for a caller who gets access to the account. A spelling other than the account's own is
-    /// refused if `is_exact` is set or the account has an external id, because it may mean another person.
+    /// Like [`Accounts::named`], but refuses a spelling other than the account's own, which may mean another person.
     #[doc(hidden)]
-    pub async fn named_for_access(&self, name: &str, is_exact: bool) -> Result<Option<Named>, RequestError> {
+    pub async fn named_exactly(&self, name: &str) -> Result<Option<Named>, RequestError> {
         let Some(account) = self.named(name).await? else { return Ok(None) };
-        if account.name != name && (is_exact || !self.external_id_of(account.user).await?.is_empty()) {
+        if account.name != name {
             let why = format!("no user is named exactly {name:?}; the similar name {:?} is taken", account.name);
             return Err(RequestError::new(Code::NoSuchUser, why));
         }

@@ -151,7 +151,7 @@ impl Services {
             return Ok(Some(self.accounts.with_external_id(id).await?.user));
         }
         let name = reference.strip_prefix("name/").unwrap_or(reference);
-        let by_name = self.accounts.named_for_access(name, false).await?.map(|account| account.user);
+        let by_name = self.accounts.named_exactly(name).await?.map(|account| account.user);
         match (by_name, parse_id(reference)) {
             (Some(named), Some(id)) if named != id && self.backend.core.account_exists(id).await? => {
                 let why = format!("{id} is one user's id and another user's name: write id/{id} or name/{reference}");

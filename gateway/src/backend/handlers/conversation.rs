@@ -23,7 +23,7 @@ const CONVERSATIONS_FIELD_NUMBER: u32 = 1;
 
 pub(super) async fn open_direct(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::OpenDirect = parse(body)?;
-    let peer = resolve_other_user(core, request).await?;
+    let peer = resolve_other_user(core, caller, request).await?;
     let mut summary = core.services().conversations.open_direct(caller.user, peer).await?;
     if caller.role.check(Operation::History).is_err() {
         // A caller who may send messages but not read the history must not see the conversation's last record.
@@ -32,13 +32,16 @@ pub(super) async fn open_direct(core: &LocalCore, caller: Caller, body: Bytes) -
     Ok(convert::encode_conversation(&summary))
 }
 
-async fn resolve_other_user(core: &LocalCore, request: proto::OpenDirect) -> Result<UserId, RequestError> {
+async fn resolve_other_user(
+    core: &LocalCore,
+    caller: Caller,
+    request: proto::OpenDirect,
+) -> Result<UserId, RequestError> {
     match (request.user, request.name.is_empty()) {
         (0, true) => Err(RequestError::new(Code::BadField, "either user or name is required")),
         (0, false) => {
-            let found = core.services().accounts.find_names(std::slice::from_ref(&request.name)).await?;
-            let (user, _) = found.first().ok_or_else(|| no_such_user(&request.name))?;
-            Ok(*user)
+            let found = super::account::users_named(core, caller, std::slice::from_ref(&request.name)).await?;
+            found.first().copied().ok_or_else(|| no_such_user(&request.name))
         }
         (user, _) => Ok(UserId(user)),
     }

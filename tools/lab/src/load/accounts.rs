@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use gateway::client::{Connection, Error, Refusal};
+use gateway::client::{Code, Connection, Error, Refusal, Tokens};
 use serde::{Deserialize, Serialize};
 
 use super::endpoint::Endpoint;
@@ -42,7 +42,7 @@ pub async fn prepare(
                 anyhow::Error::new(refusal).context(format!("cannot prepare account {name:?}")),
             ));
         }
-        let tokens = retry(|| connection.mint_tokens(some, TOKEN_LIFETIME)).await?;
+        let tokens = retry(|| mint(&connection, some)).await?;
         accounts.extend(tokens.into_iter().map(|t| Account { user: t.user.id.0, token: t.access_token }));
     }
     Ok((Endpoint::resolve(server, globals)?, accounts))
@@ -55,6 +55,20 @@ async fn import(connection: &Connection, accounts: &[(String, String)]) -> Resul
         Some((_, refusal)) => Err(Error::Refused(refusal.clone())),
         None => Ok(refusals),
     }
+}
+
+/// Minting needs an account's own spelling of its name, which may not be that of a data set.
+async fn mint(connection: &Connection, names: &[String]) -> Result<Vec<Tokens>, Error> {
+    match connection.mint_tokens(names, TOKEN_LIFETIME).await {
+        Err(error) if error.code() == Some(Code::NoSuchUser) => {}
+        minted => return minted,
+    }
+    let mut stored = Vec::with_capacity(names.len());
+    for name in names {
+        let found = connection.find_users(std::slice::from_ref(name), &[]).await?.pop();
+        stored.push(found.map_or_else(|| name.clone(), |user| user.name));
+    }
+    connection.mint_tokens(&stored, TOKEN_LIFETIME).await
 }
 
 /// The client name that the load generators send in the `hello` request.

@@ -17,10 +17,7 @@ pub(crate) async fn erase_user(core: &LocalCore, _: Caller, body: Bytes) -> Answ
     let request: proto::EraseUser = parse(body)?;
     let user = match (request.user, request.name.as_str()) {
         (0, "") => return Err(RequestError::new(Code::BadField, "either name or user is required")),
-        (0, name) => {
-            let found = core.services().accounts.find_names(&[name.to_owned()]).await?;
-            found.first().map(|(user, _)| *user).ok_or_else(|| no_such_user(name))?
-        }
+        (0, name) => core.services().accounts.named_exactly(name).await?.ok_or_else(|| no_such_user(name))?.user,
         (user, _) => UserId(user),
     };
     // Whether copies of the user's text are erased too depends on the cluster's format version. Read it before erasing,

@@ -190,6 +190,18 @@ pub(super) async fn disable(core: &LocalCore, _: Caller, body: Bytes) -> Answer 
     Ok(BytesMut::new())
 }
 
+/// Finds the users with these names. A person may type any case, but a service key's names match exactly: to its backend,
+/// another spelling may be another person.
+pub(super) async fn users_named(
+    core: &LocalCore,
+    caller: Caller,
+    names: &[String],
+) -> Result<Vec<UserId>, RequestError> {
+    let is_key = matches!(caller.role, Role::Service(_) | Role::ActAs(_));
+    let found = core.services().accounts.find_names(names).await?;
+    Ok(found.into_iter().filter(|(_, name)| !is_key || names.contains(name)).map(|(user, _)| user).collect())
+}
+
 pub(super) async fn find(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let request: proto::FindUsers = parse(body)?;
     let sees_external_ids = matches!(caller.role, Role::Admin | Role::Service(_));
@@ -206,8 +218,8 @@ pub(super) async fn find(core: &LocalCore, caller: Caller, body: Bytes) -> Answe
         ));
     }
     let accounts = &core.services().accounts;
-    let named = accounts.find_names(&request.names).await?;
-    let mut users: Vec<UserId> = named.into_iter().map(|(user, _)| user).chain(convert::users(request.ids)).collect();
+    let mut users = users_named(core, caller, &request.names).await?;
+    users.extend(convert::users(request.ids));
     let external = accounts.find_by_external_ids(&request.external_ids).await?;
     users.extend(external.into_iter().flatten().map(|account| account.user));
     core.services().catch_up_on(&users).await;

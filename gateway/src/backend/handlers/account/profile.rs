@@ -3,7 +3,6 @@
 use bytes::{Bytes, BytesMut};
 use fanout::service::Card;
 use fanout::{Code, RequestError};
-use logstore::id::UserId;
 use sequencer::state::Profile;
 
 use crate::backend::Caller;
@@ -21,8 +20,8 @@ pub(crate) async fn profiles(core: &LocalCore, caller: Caller, body: Bytes) -> A
             format!("too many users: {asked} requested, at most {most} per request"),
         ));
     }
-    let named = core.services().accounts.find_names(&request.names).await?;
-    let users: Vec<UserId> = named.into_iter().map(|(user, _)| user).chain(convert::users(request.ids)).collect();
+    let mut users = super::users_named(core, caller, &request.names).await?;
+    users.extend(convert::users(request.ids));
     if users.contains(&caller.user) {
         wait_for_account_read_barrier(core, caller.user).await?;
     }

@@ -105,7 +105,7 @@ pub(super) async fn mint_tokens(core: &LocalCore, caller: Caller, body: Bytes) -
 async fn accounts_to_mint_for(core: &LocalCore, request: &proto::MintTokens) -> Result<Vec<Named>, RequestError> {
     let (accounts, mut found) = (&core.services().accounts, Vec::new());
     for name in &request.names {
-        found.push(accounts.named_for_access(name, request.exact_names).await?.ok_or_else(|| no_such_user(name))?);
+        found.push(accounts.named_exactly(name).await?.ok_or_else(|| no_such_user(name))?);
     }
     for (account, id) in
         accounts.find_by_external_ids(&request.external_ids).await?.into_iter().zip(&request.external_ids)

@@ -21,7 +21,7 @@ pub(crate) async fn inspect_user(core: &LocalCore, _: Caller, body: Bytes) -> An
     let request: proto::InspectUser = parse(body)?;
     let user = match (request.user, request.name.as_str()) {
         (0, "") => return Err(RequestError::new(Code::BadField, "either name or user is required")),
-        (0, name) => core.services().accounts.named(name).await?.ok_or_else(|| no_such_user(name))?.user,
+        (0, name) => core.services().accounts.named_exactly(name).await?.ok_or_else(|| no_such_user(name))?.user,
         (user, _) => UserId(user),
     };
     let (account, _) = core.services().backend.inspect_user(user).await?;
