@@ -322,7 +322,7 @@ impl Line {
         devices.wake_by(Providers::default().or("mock", phones.clone()));
         for &(device, provider, token) in tokens {
             let token = Token { provider: provider.into(), token: token.into() };
-            devices.register(self.ben.user, 0, device.into(), token).await.unwrap();
+            devices.register(self.ben.user, 0, 0, device.into(), token).await.unwrap();
         }
     }
 
@@ -408,7 +408,7 @@ async fn calls_and_voip_tokens_need_level_11() {
     world.services.devices.wake_by(Providers::default().or("mock", Arc::<Phones>::default()));
     let token = Token { provider: "mock.voip".into(), token: "t".into() };
     assert_eq!(
-        world.services.devices.register(ben, 0, "iphone".into(), token).await.unwrap_err().code,
+        world.services.devices.register(ben, 0, 0, "iphone".into(), token).await.unwrap_err().code,
         Code::NotAllowed
     );
 }

@@ -210,7 +210,7 @@ async fn a_single_shard_has_more_than_64_push_notifications_in_flight() {
     let providers: Providers = [("silent".to_owned(), provider.clone() as Arc<dyn Provider>)].into_iter().collect();
     world.services.devices.wake_by(providers.clone());
     let token = Token { provider: "silent".into(), token: "of ben".into() };
-    world.services.devices.register(ben, 0, "phone".into(), token).await.unwrap();
+    world.services.devices.register(ben, 0, 0, "phone".into(), token).await.unwrap();
     let (limits, options) = (Arc::new(Limits::default()), PushOptions { settles: Duration::ZERO });
     push::start(world.services.clone(), &world.sequencer, providers, world.tails.clone(), limits, options);
     join_all((0..100).map(|_| async { world.say(ann, world.group(ann, &[ben]).await, "hello").await })).await;

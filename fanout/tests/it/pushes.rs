@@ -140,7 +140,7 @@ impl World {
     }
 
     async fn register_phone(&self, user: UserId) {
-        self.services.devices.register(user, 0, "phone".into(), token(&format!("of {user}"))).await.unwrap();
+        self.services.devices.register(user, 0, 0, "phone".into(), token(&format!("of {user}"))).await.unwrap();
     }
 
     /// Connects a device in the foreground.
@@ -494,7 +494,7 @@ async fn throttled_devices_do_not_delay_other_devices() {
     let (providers, mut woken) = world.mock_provider_with_attempts(vec![throttled; 9], false);
     world.start_pushes(providers, Limits::default(), NO_STARTUP_DELAY);
     for phone in 0..9 {
-        world.services.devices.register(ben, 0, phone.to_string(), token(&phone.to_string())).await.unwrap();
+        world.services.devices.register(ben, 0, 0, phone.to_string(), token(&phone.to_string())).await.unwrap();
     }
     world.register_phone(cam).await;
     world.say(ann, world.open_direct(ann, ben).await, "one").await;
@@ -515,7 +515,7 @@ async fn a_device_in_backoff_is_skipped_while_the_users_other_device_is_notified
         vec![Pushed::Later { after: Duration::from_secs(900) }],
     );
     for device in ["phone", "tablet"] {
-        world.services.devices.register(ben, 0, device.into(), token(device)).await.unwrap();
+        world.services.devices.register(ben, 0, 0, device.into(), token(device)).await.unwrap();
     }
     let direct = world.open_direct(ann, ben).await;
     world.say(ann, direct, "one").await;
@@ -713,7 +713,8 @@ async fn a_device_registration_needs_a_known_provider_and_a_valid_token() {
     let world = World::new().await;
     let [ann] = world.users(["ann"]).await;
     let devices = &world.services.devices;
-    let register = async |device: &str, token| devices.register(ann, 0, device.into(), token).await.map_err(|f| f.code);
+    let register =
+        async |device: &str, token| devices.register(ann, 0, 0, device.into(), token).await.map_err(|f| f.code);
     assert_eq!(register("phone", token("a")).await, Err(Code::BadField), "nobody is woken here");
     drop(world.start_mock_pushes(Limits::default(), NO_STARTUP_DELAY, Vec::new()));
     let other = Token { provider: "other".into(), token: "a".into() };
@@ -740,10 +741,10 @@ async fn a_signed_out_device_is_not_notified_and_the_others_are() {
         [0, u64::MAX].map(|random| Credential::Minted { token: Credential::minted_id(expires, random), sign_outs: 0 });
     for (credential, name) in [(phone, "phone"), (tablet, "tablet")] {
         let session = accounts.session_of(ben, credential).await.unwrap();
-        devices.register(ben, session, name.into(), token(name)).await.unwrap();
+        devices.register(ben, session, 0, name.into(), token(name)).await.unwrap();
     }
     for name in ["desk", "watch"] {
-        devices.register(ben, 0, name.into(), token(name)).await.unwrap();
+        devices.register(ben, 0, 0, name.into(), token(name)).await.unwrap();
     }
     let mut notified = async || {
         let group = world.group(ann, &[ben]).await;
@@ -808,7 +809,7 @@ impl World {
         let providers: Providers = [("fake".to_owned(), browsers)].into_iter().collect();
         self.services.devices.wake_by(providers.clone());
         for (user, name) in devices {
-            self.services.devices.register(*user, 0, name.clone(), token(name)).await.unwrap();
+            self.services.devices.register(*user, 0, 0, name.clone(), token(name)).await.unwrap();
         }
         self.start_pushes(providers, Limits::default(), NO_STARTUP_DELAY);
         (Woken(woken, gate), retractions)

@@ -255,7 +255,10 @@ mod tests {
     #[test]
     fn a_key_that_is_pasted_in_place_of_its_name_is_not_recorded() {
         let revoke = |name: &str| {
-            details_of(Operation::RevokeServiceKey, &proto::RevokeServiceKey { name: name.into(), end_tokens: false })
+            details_of(
+                Operation::RevokeServiceKey,
+                &proto::RevokeServiceKey { name: name.into(), ..Default::default() },
+            )
         };
         assert_eq!(describe(revoke("shop").unwrap()), "name=shop");
         assert_eq!(describe(revoke("sksvc_abc").unwrap()), "name=(omitted)");

@@ -821,10 +821,9 @@ operations! {
         ListServiceKeys = 248, "service_key.list", ListServiceKeys => ServiceKeyList, Admin, Reads,
             service_scope Operator,
             handler service::key::list;
-        /// Revokes a service key.
+        /// Revokes a service key, and ends the tokens that it minted and the push registrations made with either.
         RevokeServiceKey = 249, "service_key.revoke", RevokeServiceKey => RevokedServiceKey, Admin, Once,
             service_scope Operator,
-            refuses NotAllowed,
             frame_bounds RevokeServiceKey.name,
             handler service::key::revoke;
         /// Verifies the service key of an HTTP request. Only gateways may call this operation; a client gets

@@ -148,8 +148,8 @@ async fn only_the_scope_accounts_and_the_user_can_end_an_account() {
     ben.ok("bot.create", json!({"name": "helper"})).await;
     let bot = mint(&others, json!({"names": ["helper"]})).await;
     assert_begins(bot.refusal("account.delete", json!({})).await, "401 bad_credentials");
-    let of_revoked_key = mint(&admin.create_key("leaked", &["tokens"]).await, json!({"names": ["ben"]})).await;
-    admin.ok("service_key.revoke", json!({"name": "leaked"})).await;
+    let of_revoked_key = mint(&admin.create_key("retired", &["tokens"]).await, json!({"names": ["ben"]})).await;
+    admin.ok("service_key.revoke", json!({"name": "retired", "keep_tokens": true})).await;
     let refusal = of_revoked_key.refusal("account.delete", json!({})).await;
     assert!(refusal.contains("not_allowed: this token cannot delete an account"), "{refusal}");
     ben.ok("account.delete", json!({})).await;

@@ -10,6 +10,7 @@ use serde_json::json;
 use skein_test_support::wait_for;
 use tokio::net::TcpStream;
 
+use crate::backend_api::{Api, text};
 use crate::external_login::Issuer;
 use crate::raw::http::post;
 use crate::raw::{Raw, hello, leader_of, register, start_with};
@@ -94,6 +95,38 @@ async fn a_minted_token_ends_alone_however_its_device_is_signed_out() {
         assert_eq!(unattached.closing().await.unwrap().code, Code::SessionOver.number());
     }
     drop(admin);
+    gateway.drain().await;
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_keys_tokens_connections_and_registrations_end_unless_they_are_kept() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |config| config.core.listen = Some(any())).await;
+    let gateway = gateway_of(vec![node.gateways_addr().unwrap()]).await;
+    let (admin, server) = (Api::admin(&node), gateway.client_addr());
+    let mut own = add_device(server, &register(&node, "ann").await.access_token, "own").await;
+    for (name, keep_tokens) in [("rotated", true), ("leaked", false)] {
+        let key = admin.create_key(name, &["tokens", "act-as"]).await;
+        let token = text(&key.ok("user.mint_tokens", json!({"names": ["ann"]})).await["tokens"][0]["access_token"]);
+        drop(add_device(server, &token, name).await);
+        let by_key = format!("{name} itself");
+        key.acting_as("ann").ok("device.register", json!({"device": by_key, "provider": "log", "token": by_key})).await;
+        let mut open = connect(server).await;
+        open.hello(hello(&token)).await;
+
+        admin.ok("service_key.revoke", json!({"name": name, "keep_tokens": keep_tokens})).await;
+        if keep_tokens {
+            sessions(&mut open).await;
+        } else {
+            assert_refused(server, &token, name).await;
+            let refused = open.call::<proto::SessionList>(Operation::ListSessions, &proto::ListSessions {}).await;
+            assert_eq!(refused.unwrap_err().code, Code::SessionOver.number());
+        }
+    }
+    let devices: proto::DeviceList = own.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
+    assert_eq!(Vec::from_iter(devices.woken.iter().map(|device| &device.name)), ["own", "rotated", "rotated itself"]);
+    drop(own);
     gateway.drain().await;
     node.drain().await;
 }

@@ -119,13 +119,13 @@ fn external_ids_and_foreign_hashes_need_format_level_8() {
     };
     let of_older_key = &minted["tokens"][0]["access_token"];
     assert!(delete(of_older_key).ended_with(3).stderr_text().contains("created below format level 8"));
-    cluster.admin(1, &["service-key", "revoke", "older"]);
+    cluster.admin(1, &["service-key", "revoke", "older", "--keep-tokens"]);
     assert!(delete(of_older_key).ended_with(3).stderr_text().contains("created below format level 8"));
     delete(&cluster.admin(1, &["token", "mint", "cam"])[0]["token"]).done();
 }
 
 #[test]
-fn relinking_and_ending_tokens_need_format_level_11() {
+fn relinking_needs_format_level_11_and_ending_tokens_does_not() {
     let cluster = TestCluster::builder().shards(1).level(Level::TENTH).start();
     let data = cluster.data(1);
     for name in ["ann", "ben"] {
@@ -143,8 +143,7 @@ fn relinking_and_ending_tokens_need_format_level_11() {
         );
         minted["tokens"][0]["access_token"].as_str().unwrap().to_owned()
     });
-    let commands: [&[&str]; 3] = [
-        &["service-key", "revoke", "leaked", "--end-tokens"],
+    let commands: [&[&str]; 2] = [
         &["user", "link-identity", "ben", "--issuer", "i", "--subject", "s", "--replace"],
         &["user", "unlink-identity", "--issuer", "i", "--subject", "s"],
     ];
@@ -152,9 +151,8 @@ fn relinking_and_ending_tokens_need_format_level_11() {
         let refused = cluster.run_on(1, &[command, &["--data-dir", data.to_str().unwrap()]].concat()).ended_with(3);
         assert!(refused.to_string().contains("skein cluster upgrade"), "{refused}");
     }
-    cluster.admin(1, &["cluster", "upgrade"]);
-    cluster.admin(1, commands[0]);
-    cluster.admin(1, &["service-key", "revoke", "retired"]);
+    cluster.admin(1, &["service-key", "revoke", "leaked"]);
+    cluster.admin(1, &["service-key", "revoke", "retired", "--keep-tokens"]);
     let list = |token: &str| {
         let mut command = cluster.env.skein(&["call", "conversation.list", "{}", "--server", cluster.clients(1)]);
         command.env("SKEIN_TOKEN", token);
@@ -162,7 +160,8 @@ fn relinking_and_ending_tokens_need_format_level_11() {
     };
     assert!(list(&tokens[0]).to_string().contains("ended with the service key"));
     list(&tokens[1]).done();
-    for command in &commands[1..] {
+    cluster.admin(1, &["cluster", "upgrade"]);
+    for command in commands {
         cluster.admin(1, command);
     }
 }

@@ -7,11 +7,12 @@
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use sequencer::BackendStep;
 use sequencer::state::ServiceKey;
-use sequencer::{BackendStep, Level, Refusal};
 
 use super::Backend;
 use crate::outbound::settings::{NAME_BYTES_MAX, is_valid_name};
+use crate::service::ServiceContext;
 use crate::{Code, RequestError};
 
 /// The prefix of a service key, which makes a leaked key recognizable. 32 random bytes in base64 follow it.
@@ -63,13 +64,10 @@ impl Backend {
         key.ok_or_else(|| RequestError::new(Code::BadField, format!("no service key is named {name:?}")))
     }
 
-    /// Makes every node refuse the tokens that name this minter.
+    /// Makes every node refuse the tokens that name this minter, and ignore the push registrations that do.
     #[doc(hidden)]
     pub async fn end_tokens_of(&self, minter: u32) -> Result<(), RequestError> {
         let sequencer = &self.core.sequencer;
-        if sequencer.level() < Level::ELEVENTH {
-            return Err(Refusal::NeedsUpgrade.into());
-        }
         let metadata = sequencer.current_facts().await?;
         let ended = Vec::from_iter(metadata.iter().filter(|(name, _)| name.starts_with(ENDED_MINTER_PREFIX)));
         let oldest = ended.iter().min_by_key(|(_, time)| time.parse::<u64>().ok());
@@ -84,12 +82,10 @@ impl Backend {
     /// Fails if the minter's tokens were ended, as far as this node has learned.
     #[doc(hidden)]
     pub fn check_minter(&self, minter: u32) -> Result<(), RequestError> {
-        match self.core.sequencer.facts().get(&format!("{ENDED_MINTER_PREFIX}{minter}")) {
-            Some(_) => {
-                Err(RequestError::new(Code::SessionOver, "this token ended with the service key that minted it"))
-            }
-            None => Ok(()),
+        if self.core.is_minter_ended(minter) {
+            return Err(RequestError::new(Code::SessionOver, "this token ended with the service key that minted it"));
         }
+        Ok(())
     }
 
     /// Looks up a service key by its secret string.
@@ -97,6 +93,13 @@ impl Backend {
         let hash = hash_secret(secret);
         let key = self.list_keys().await?.into_iter().find(|key| key.hash == hash);
         key.ok_or_else(|| RequestError::new(Code::Unauthenticated, "the service key is unknown or has been revoked"))
+    }
+}
+
+impl ServiceContext {
+    /// Whether a minter's tokens were ended, as far as this node has learned. 0 names no minter.
+    pub(in crate::service) fn is_minter_ended(&self, minter: u32) -> bool {
+        minter != 0 && self.sequencer.facts().get(&format!("{ENDED_MINTER_PREFIX}{minter}")).is_some()
     }
 }
 

@@ -44,15 +44,24 @@ impl Devices {
     }
 
     /// Registers a device's push token for the lifetime of `session` (0 means until it is removed). Replaces the
-    /// device's previous token, and unregisters any other user of this token.
-    pub async fn register(&self, user: UserId, session: u64, device: String, token: Token) -> Result<(), RequestError> {
+    /// device's previous token, and unregisters any other user of this token. `minter` identifies the service key
+    /// whose revocation also ends the registration, or is 0.
+    pub async fn register(
+        &self,
+        user: UserId,
+        session: u64,
+        minter: u32,
+        device: String,
+        token: Token,
+    ) -> Result<(), RequestError> {
         self.check_registration(&device, &token)?;
         let token = self.normalize(token)?;
         if !self.followers_registered.load(Ordering::Acquire) {
             worker::register_log_followers(&self.core.sequencer).await?;
             self.followers_registered.store(true, Ordering::Release);
         }
-        self.propose_token_change(TokenChange::Register { user, session, device, token }).await
+        let minter = if self.core.sequencer.level() >= Level::TWELFTH { minter } else { 0 };
+        self.propose_token_change(TokenChange::Register { user, session, device, token, minter }).await
     }
 
     /// Unregisters a device.
@@ -84,7 +93,9 @@ impl Devices {
             };
             tokens.into_iter().filter(is_signed_in).cloned().collect()
         };
-        Ok(self.core.home_shard_of(user).look(signed_in).await?)
+        let mut tokens: Vec<PushToken> = self.core.home_shard_of(user).look(signed_in).await?;
+        tokens.retain(|token| !self.core.is_minter_ended(token.minter));
+        Ok(tokens)
     }
 
     /// Whether one of the devices in `listed` has been signed out since, or on a node that the list lagged behind.

@@ -12,7 +12,8 @@ use crate::wire::proto;
 pub(super) async fn register(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let proto::RegisterDevice { device, provider, token } = parse(body)?;
     let session = core.services().accounts.session_of(caller.user, caller.credential()).await?;
-    core.services().devices.register(caller.user, session, device, Token { provider, token }).await?;
+    let minter = super::service::key::key_behind(caller);
+    core.services().devices.register(caller.user, session, minter, device, Token { provider, token }).await?;
     Ok(BytesMut::new())
 }
 

@@ -8,7 +8,7 @@
 
 use logstore::id::{TimeMs, UserId};
 
-use crate::codec::{layout, layouts};
+use crate::codec::{ImpliedValue, layout, layouts};
 use crate::row::Token;
 
 /// A change to a user's push tokens, applied on the shard that stores their account.
@@ -25,6 +25,8 @@ pub enum TokenChange {
         device: String,
         /// The push token.
         token: Token,
+        /// The value of [`PushToken::minter`](crate::row::PushToken::minter).
+        minter: u32,
     },
     /// Unregisters a device's token.
     Drop {
@@ -38,8 +40,11 @@ pub enum TokenChange {
 layouts! {
     TokenChange;
     since FIRST {
-        65 => TokenChange::Register { user, session, device, token };
+        65 => TokenChange::Register { user, session, device, token, minter: ImpliedValue(0) } if *minter == 0;
         66 => TokenChange::Drop { user, which };
+    }
+    since TWELFTH {
+        125 => TokenChange::Register { user, session, device, token, minter };
     }
 }
 

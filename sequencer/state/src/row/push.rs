@@ -1,6 +1,7 @@
 //! The state rows that store devices' push notification tokens.
 
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use logstore::id::{ConversationId, TimeMs, UserId};
 use skein_model::FIXED_LIMITS;
@@ -20,7 +21,7 @@ impl Token {
 }
 
 /// A device registered for push notifications.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PushToken {
     /// The user to whom the device belongs.
     pub user: UserId,
@@ -32,6 +33,20 @@ pub struct PushToken {
     pub session: u64,
     /// A device id, stable per installation. Set only on the shard that stores the user's account.
     pub device: String,
+    /// The service key that registered the device, or that minted the token which did, or 0 for none. The registration
+    /// ends with that key's tokens. Set only on the shard that stores the user's account, from format level 12.
+    pub minter: u32,
+}
+
+/// A token without a `minter` hashes as it does in releases that lack the field.
+impl Hash for PushToken {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let PushToken { user, token, since, session, device, minter } = self;
+        (user, token, since, session, device).hash(hasher);
+        if *minter != 0 {
+            minter.hash(hasher);
+        }
+    }
 }
 
 /// A list of push notification tokens that are stored under one row key, oldest first.

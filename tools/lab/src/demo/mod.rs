@@ -182,7 +182,7 @@ impl Demo {
         let list: proto::ServiceKeyList =
             connection.call(Operation::ListServiceKeys, &proto::ListServiceKeys {}).await?;
         if list.keys.iter().any(|key| key.name == OPERATOR_KEY_NAME) {
-            let request = proto::RevokeServiceKey { name: OPERATOR_KEY_NAME.into(), end_tokens: false };
+            let request = proto::RevokeServiceKey { name: OPERATOR_KEY_NAME.into(), ..Default::default() };
             connection.call::<proto::RevokedServiceKey>(Operation::RevokeServiceKey, &request).await?;
         }
         let scopes = vec!["operator".into(), "reports".into()];

@@ -45,13 +45,17 @@ Examples:
     /// List the keys' names and scopes
     #[command(after_help = "Examples:\n  skein service-key list --data-dir ./skein-data -o json")]
     List(AdminArgs),
-    /// Revoke a key; every node and gateway refuses it from then on
-    #[command(after_help = "Examples:\n  skein service-key revoke shop --data-dir ./skein-data")]
+    /// Revoke a key; every node and gateway refuses it, and the tokens that it minted, from then on
+    #[command(after_help = "Examples:\n  skein service-key revoke shop --data-dir ./skein-data\n  \
+        skein service-key revoke shop --keep-tokens --data-dir ./skein-data")]
     Revoke {
         /// Name of the key
         name: String,
-        /// Also end the tokens that the key has minted, as after a leak
+        /// Leave the key's minted tokens and push registrations valid, as for a rotation
         #[arg(long)]
+        keep_tokens: bool,
+        /// End them, which is the default
+        #[arg(long, conflicts_with = "keep_tokens")]
         end_tokens: bool,
         #[command(flatten)]
         admin: AdminArgs,
@@ -93,9 +97,9 @@ pub async fn run(args: ServiceKeyArgs, globals: &GlobalOptions, printer: &mut Pr
     match args.command {
         Command::Create(args) => create_key(args, globals, printer).await,
         Command::List(admin) => list_keys(&admin, globals, printer).await,
-        Command::Revoke { name, end_tokens, admin } => {
+        Command::Revoke { name, keep_tokens, end_tokens, admin } => {
             let (connection, _) = connect(&admin, globals).await?;
-            let request = proto::RevokeServiceKey { name, end_tokens };
+            let request = proto::RevokeServiceKey { name, keep_tokens, end_tokens: end_tokens || !keep_tokens };
             connection.call::<proto::RevokedServiceKey>(Operation::RevokeServiceKey, &request).await?;
             Ok(())
         }

@@ -55,10 +55,12 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
 }
 
 pub(crate) async fn revoke(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let (proto::RevokeServiceKey { name, end_tokens }, backend) = (parse(body)?, &core.services().backend);
+    let (proto::RevokeServiceKey { name, keep_tokens, .. }, backend) = (parse(body)?, &core.services().backend);
+    let key = backend.key_named(&name).await?;
+    let scopes = ServiceScopes::from_bits(key.scopes);
     // The tokens go first, because a retry needs the key.
-    if end_tokens {
-        backend.end_tokens_of(minter_of_key(service_key_id(&backend.key_named(&name).await?))).await?;
+    if !keep_tokens && (scopes.contains(ServiceScope::Tokens) || scopes.contains(ServiceScope::ActAs)) {
+        backend.end_tokens_of(minter_of_key(service_key_id(&key))).await?;
     }
     backend.revoke_key(&name).await?;
     Ok(BytesMut::new())
@@ -66,7 +68,16 @@ pub(crate) async fn revoke(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 
 /// Fails if the caller's token was ended with the service key that minted it.
 pub(in crate::backend::handlers) fn check_minter(core: &LocalCore, caller: Caller) -> Result<(), RequestError> {
-    if caller.minter > ADMIN_MINTER { core.services().backend.check_minter(caller.minter) } else { Ok(()) }
+    core.services().backend.check_minter(key_behind(caller))
+}
+
+/// The service key that acts as the caller or has minted their token, as a minter. 0 if there is none.
+pub(in crate::backend::handlers) fn key_behind(caller: Caller) -> u32 {
+    match caller.role {
+        Role::ActAs(key) => minter_of_key(key),
+        _ if caller.minter == ADMIN_MINTER => 0,
+        _ => caller.minter,
+    }
 }
 
 /// The number by which a token that this caller mints names its minter.

@@ -59,10 +59,10 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::NotAllowed],
-        "user.link_identity user.unlink_identity service_key.revoke",
+        "user.link_identity user.unlink_identity",
         "a cluster below format level 11",
         "tools/tests/long/backend_users.rs",
-        "relinking_and_ending_tokens_need_format_level_11",
+        "relinking_needs_format_level_11_and_ending_tokens_does_not",
     ),
     (
         &[Code::BadState],

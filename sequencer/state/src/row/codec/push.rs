@@ -4,7 +4,7 @@ use bytes::BytesMut;
 use logstore::id::LogIndex;
 
 use super::StateRow;
-use crate::codec::{Fields, ListItem, Malformed, Sink, layout};
+use crate::codec::{Fields, ImpliedValue, ListItem, Malformed, Sink, layout};
 use crate::row::{Follower, Followers, PushToken, PushTokensRow, Token};
 
 impl StateRow for PushTokensRow {
@@ -16,10 +16,26 @@ impl StateRow for PushTokensRow {
         let row = PushTokensRow(f.field()?);
         if row.0.len() <= PushTokensRow::MAX { Ok(row) } else { f.expected("a number of push tokens within the limit") }
     }
+
+    fn has_version_2_fields(&self) -> bool {
+        self.0.iter().any(|token| token.minter != 0)
+    }
+
+    fn put_version_2_fields(&self, out: &mut BytesMut) {
+        self.0.iter().for_each(|token| out.u32(token.minter));
+    }
+
+    fn read_version_2_fields(&mut self, f: &mut Fields<'_>) -> Result<(), Malformed> {
+        for token in &mut self.0 {
+            token.minter = f.u32()?;
+        }
+        Ok(())
+    }
 }
 
 layout!(Token { provider, token });
-layout!(PushToken { user, token, since, session, device });
+// The minters follow the list, in version 2 of the row.
+layout!(PushToken { user, token, since, session, device, minter: ImpliedValue(0) });
 
 impl ListItem for PushToken {
     const LEN_MIN: usize = 36;

@@ -169,7 +169,7 @@ fn add_account(state: &mut ShardState) {
     state.tables.external_ids.insert(ANN, ExternalIdRow { id: "Ab3X".into() });
     state.tables.relations.insert((ANN, BOB), RelationRow { peer: Peer::Known });
     let token = Token { provider: "apns".into(), token: "t".into() };
-    let token = PushToken { user: ANN, token, since: NOW, session: 5, device: "phone".into() };
+    let token = PushToken { user: ANN, token, since: NOW, session: 5, device: "phone".into(), minter: 0 };
     state.tables.tokens.insert(ConversationId::system(ANN), PushTokensRow(vec![token]));
     state.tables.uploads.insert(ANN, UploadsRow { day: 2, bytes_on_day: 3, open: vec![(FILE, NOW)] });
     state.tables.user_shards.insert(ANN, UserShardsRow::default().with(ShardId(2)).unwrap());

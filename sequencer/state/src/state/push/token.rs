@@ -21,8 +21,8 @@ impl ShardState {
         out: &mut Applied,
     ) -> Result<Outcome, Refusal> {
         match change {
-            TokenChange::Register { user, session, device, token } => {
-                self.register_token(PushToken { user, token, since: self.own.time, session, device }, out)
+            TokenChange::Register { user, session, device, token, minter } => {
+                self.register_token(PushToken { user, token, since: self.own.time, session, device, minter }, out)
             }
             TokenChange::Drop { user, which } => self.drop_token(user, &which, out),
         }
@@ -86,7 +86,7 @@ impl ShardState {
         let mut row = self.tables.tokens.get(&place).cloned().unwrap_or_default();
         let before = row.take(|old| old.token == held.token).pop();
         let TokenHeld { user, token, since } = held;
-        let claimed = PushToken { user, token, since, session: 0, device: String::new() };
+        let claimed = PushToken { user, token, since, session: 0, device: String::new(), minter: 0 };
         let (has, lost) = match before {
             Some(old) if old.since > claimed.since && old.user != claimed.user && !self.own.is_undone(old.since) => {
                 (old, Some(claimed))

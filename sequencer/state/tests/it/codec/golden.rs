@@ -144,6 +144,7 @@ fn every_command_requires_its_expected_format_level() {
             }
             26 => Level::SECOND,
             220 => Level::EIGHTH,
+            125 => Level::TWELFTH,
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
@@ -808,13 +809,17 @@ fn media_cases() -> Vec<GoldenCase> {
 }
 
 fn push_cases() -> Vec<GoldenCase> {
-    let register = TokenChange::Register { user: ANN, session: 1, device: "phone".into(), token: sample_push_token() };
+    let register = |minter| {
+        let (device, token) = ("phone".into(), sample_push_token());
+        Command::Token(Box::new(TokenChange::Register { user: ANN, session: 1, device, token, minter }))
+    };
     let unregister = |which| Command::Token(Box::new(TokenChange::Drop { user: ANN, which }));
     let from = |after| Command::Follow(Follow::From { name: "push".into(), after });
     let reached = Follow::Reached { name: "push".into(), begun: LogIndex(4), upto: LogIndex(5) };
     let woken = Follow::Woken(vec![Woken { conversation: CHAT, user: ANN, seq: SeqId(4) }]);
     vec![
-        (Command::Token(Box::new(register)), 65, le![102u64, 1u64, "phone", "apns", "t"]),
+        (register(0), 65, le![102u64, 1u64, "phone", "apns", "t"]),
+        (register(7), 125, le![102u64, 1u64, "phone", "apns", "t", 7u32]),
         (unregister(TokenOf::Device("phone".into())), 66, le![102u64, 1u8, "phone"]),
         (
             unregister(TokenOf::Gone { token: sample_push_token(), upto: TimeMs(3) }),

@@ -12,7 +12,7 @@ fn token(token: &str) -> Token {
 
 impl Cluster {
     fn register(&mut self, user: UserId, session: u64, device: &str, name: &str) -> Outcome {
-        let change = TokenChange::Register { user, session, device: device.into(), token: token(name) };
+        let change = TokenChange::Register { user, session, device: device.into(), token: token(name), minter: 0 };
         self.home(user).one(Command::Token(Box::new(change)))
     }
 

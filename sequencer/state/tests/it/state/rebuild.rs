@@ -353,7 +353,7 @@ fn push_tokens_and_followers_are_restored() {
     let mut sealed = populated_log();
     let token = Token { provider: "apns".into(), token: "t".into() };
     let user = sealed.log.state.name("name 0").unwrap().user;
-    let register = TokenChange::Register { user, session: 0, device: "phone".into(), token };
+    let register = TokenChange::Register { user, session: 0, device: "phone".into(), token, minter: 0 };
     let follow = Follow::From { name: "push".into(), after: Some(LogIndex(1)) };
     sealed.apply(&[Command::Token(Box::new(register)), Command::Follow(follow)]);
     sealed.seal();

@@ -569,6 +569,7 @@ fn any_key_and_row() -> impl Strategy<Value = (Key, Row)> {
                 since: TimeMs(since),
                 session,
                 device,
+                minter: (since % 3) as u32,
             };
             let row = PushTokensRow(tokens.into_iter().map(token).collect());
             (Key::PushTokens(ConversationId(1)), Row::PushTokens(row))

@@ -76,7 +76,7 @@ impl Account {
 
     fn register(&mut self, session: u64, device: &str) {
         let token = Token { provider: "apns".into(), token: device.into() };
-        let change = TokenChange::Register { user: self.user, session, device: device.into(), token };
+        let change = TokenChange::Register { user: self.user, session, device: device.into(), token, minter: 0 };
         assert_eq!(self.run(Command::Token(Box::new(change))), Outcome::Done);
     }
 

@@ -55,6 +55,7 @@ mod tests {
             since: TimeMs(1),
             session: 0,
             device: "phone".into(),
+            minter: 0,
         };
         let rows = [
             (Key::Facts, Row::Facts(Facts::of(facts).unwrap()), "webhook/archive"),

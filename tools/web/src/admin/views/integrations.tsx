@@ -40,7 +40,7 @@ export function KeysScreen() {
   const { data, status, reload } = useQuery(() => call("service_key.list"));
 
   function revoke(name: string) {
-    const question = `Every request with the key ${name} is refused from now on. This cannot be undone.`;
+    const question = `The key ${name} and the tokens that it minted are refused from now on. This cannot be undone.`;
     confirmAction("Revoke key", question, () => call("service_key.revoke", { name }).then(reload));
   }
 
