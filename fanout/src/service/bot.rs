@@ -136,7 +136,8 @@ impl Bots {
 
     /// Revokes a key and signs out everyone who is using it.
     pub async fn drop_key(&self, by: UserId, bot: UserId, key: u64) -> Result<(), RequestError> {
-        self.execute_bot_command(BotStep::DropKey { bot, by, key }).await
+        self.execute_bot_command(BotStep::DropKey { bot, by, key }).await?;
+        self.core.wait_for_device_notices(bot).await
     }
 
     /// Verifies an API key and returns its bot. Uses a linearizable read, so every node gives the current answer.

@@ -16,7 +16,7 @@ use prost::Message;
 use serde_json::json;
 use skein_keys::{Device, DeviceId, Header, KeyId, RecoveryKey};
 
-use crate::backend_api::Api;
+use crate::backend_api::{Api, text};
 use crate::before_send::{SECRET, start_receiver};
 use crate::raw::{Raw, create_group, new_id, open, register, start, start_with, text_message};
 
@@ -57,6 +57,32 @@ async fn a_key_is_valid_until_members_or_devices_change_and_its_entry_is_for_the
     let fourth = ada.restart(&group).await.unwrap();
     ada.enroll(2).await.unwrap();
     assert_eq!(ada.send(ada.seal(&group, fourth)).await, Err(Code::StaleKey));
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revoking_a_bots_key_removes_the_devices_that_it_enrolled() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let [mut ada] = Member::enrolled(&node, ["ada"]).await;
+    let (owner, recovery) = (Api::admin(&node).with_bearer(&ada.token), RecoveryKey::generate());
+    let bot = owner.ok("bot.create", json!({"name": "helper"})).await["user"].take();
+    let (user, mut keys) = (text(&bot).parse().unwrap(), Vec::new());
+    for serials in [1..=2, 3..=3] {
+        let key = owner.ok("bot.key", json!({"bot": bot, "name": "key", "scopes": ["read", "send"]})).await;
+        let mut raw = Raw::signed_in(&node, &text(&key["api_key"])).await;
+        for serial in serials {
+            raw.call::<proto::KeysReply>(Operation::EnrollDevice, &enrolment(&recovery, user, serial).1).await.unwrap();
+        }
+        keys.push(key);
+    }
+    let group = ada.encrypted_group(&[user]).await;
+    let shared = ada.restart(&group).await.unwrap();
+    assert_eq!(ada.roster(&group).await.unwrap().devices.len(), 6);
+
+    owner.ok("bot.revoke", json!({"bot": bot, "key": keys[0]["key"]})).await;
+    assert_eq!(ada.send(ada.seal(&group, shared)).await, Err(Code::StaleKey));
+    assert_eq!(ada.roster(&group).await.unwrap().devices.len(), 4, "two recovery devices, Ada's and the other key's");
     node.drain().await;
 }
 

@@ -8,7 +8,7 @@ use logstore::id::{ConversationId, UserId};
 use super::ShardState;
 use crate::command::BotStep;
 use crate::row::{AccountStatus, Bot, BotKey, Bots, is_valid_user_id};
-use crate::{Applied, Effect, Outcome, Refusal};
+use crate::{Applied, Effect, Level, Outcome, Refusal};
 
 impl ShardState {
     pub(super) fn apply_bot_command(&mut self, step: BotStep, out: &mut Applied) -> Result<Outcome, Refusal> {
@@ -95,13 +95,20 @@ impl ShardState {
     }
 
     /// Revokes a bot's API key. Connections that use the key are notified of the change, and their credentials are
-    /// checked again.
+    /// checked again. From format level 12, the key's encryption devices are removed.
     fn revoke_api_key(&mut self, bot: UserId, by: UserId, key: u64, out: &mut Applied) -> Result<Outcome, Refusal> {
         let keys = &mut self.bot_mut(bot, by)?.keys;
         let before = keys.len();
         keys.retain(|known| known.key != key);
         if keys.len() == before {
             return Ok(Outcome::Done);
+        }
+        if self.level() >= Level::TWELFTH {
+            // A device that has lost its session may be one that the key enrolled earlier.
+            let row = self.account(bot)?.clone();
+            let keys = row.person().bots.bot().map_or(&[][..], |bot| &bot.keys);
+            let is_open = |session| keys.iter().any(|known| known.key == session) || row.last_use_of(session).is_some();
+            self.remove_devices(bot, |device| !is_open(device.session), out);
         }
         Ok(self.notify_own_devices(bot, UserId(0), out))
     }

@@ -136,7 +136,10 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
             }
         }
         Command::Redact(step) => keys_of_redaction(step, touch),
-        Command::Bot(step) => keys_of_user(step.home(), &[], touch),
+        Command::Bot(step) => {
+            keys_of_user(step.home(), &[], touch);
+            touch(Key::Identity(step.home()));
+        }
         Command::Backend(step) => match &**step {
             BackendStep::ContinueBroadcast { users, .. } => {
                 users.iter().for_each(|user| keys_of_user(*user, &[], touch));
