@@ -8,6 +8,9 @@
 //!   `NAME_FIELDS` lists its field, or it is a cluster setting. An audit entry therefore holds no secret, no message
 //!   and no user's name.
 
+use std::collections::HashSet;
+
+use prost::Message;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Value};
 use skein_model::ContentField;
 
@@ -36,6 +39,8 @@ const OMITTED: &str = "(omitted)";
 /// keep an entry small.
 const DETAILS_MAX: usize = 12;
 const VALUES_MAX: usize = 8;
+/// The number of users in each entry that continues a list.
+const FURTHER_USERS_MAX: usize = 100;
 /// Maximum length in bytes of a name that is recorded in the audit log.
 const NAME_BYTES_MAX: usize = 64;
 const SETTING_BYTES_MAX: usize = 256;
@@ -145,6 +150,19 @@ impl AuditDetails {
     }
 }
 
+/// Lists the users whose tokens a response holds, beyond those that [`AuditDetails`] has room for. Each detail needs an
+/// entry of its own. A token opens the account, so no user may hide behind others.
+pub fn further_users(operation: Operation, response: &[u8]) -> Vec<proto::AuditDetail> {
+    if !matches!(operation, Operation::MintTokens | Operation::MintUserTokens) {
+        return Vec::new();
+    }
+    let (minted, mut seen) = (proto::MintedTokens::decode(response).unwrap_or_default(), HashSet::new());
+    let users = minted.tokens.iter().map(|tokens| tokens.user).filter(|user| seen.insert(*user));
+    let further: Vec<String> = users.skip(VALUES_MAX).map(|user| user.to_string()).collect();
+    let detail = |users: &[String]| proto::AuditDetail { name: "user".into(), value: users.join(",") };
+    further.chunks(FURTHER_USERS_MAX).map(detail).collect()
+}
+
 fn format_audit_value(field: &FieldDescriptor, value: &Value) -> String {
     match value {
         Value::Bool(flag) => flag.to_string(),
@@ -185,7 +203,6 @@ fn is_valid_key_or_webhook_name(text: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use prost::Message;
     use prost_reflect::{Kind, MessageDescriptor};
 
     use super::*;

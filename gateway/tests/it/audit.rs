@@ -148,6 +148,29 @@ async fn many_sends_as_a_user_are_summarized_and_do_not_hide_another_operation()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn every_user_is_named_whom_a_key_acts_as_or_mints_a_token_for() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let (admin, names) = (Api::admin(&node), Vec::from_iter((0..210).map(|number| format!("user{number:03}x"))));
+    let users = Vec::from_iter(names.iter().map(|name| json!({"name": name})));
+    admin.ok("admin.import_users", json!({"users": users})).await;
+    let shop = admin.create_key("shop", &["act-as", "tokens"]).await;
+    let minted = shop.ok("user.mint_tokens", json!({"names": names})).await;
+    for name in &names {
+        shop.acting_as(name).ok("signal.list", json!({})).await;
+    }
+    node.drain().await;
+
+    let node = start(dir.path()).await;
+    let users = Vec::from_iter(minted["tokens"].as_array().unwrap().iter().map(|tokens| text(&tokens["user"])));
+    for operation in ["user.mint_tokens", "signal.list"] {
+        let lines = entries(&Api::admin(&node), json!({"operations": [operation]})).await.join("\n");
+        assert_eq!(users.iter().find(|user| !lines.contains(*user)), None, "{lines}");
+    }
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_audit_log_survives_a_restart_and_cannot_be_used_as_a_conversation() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;

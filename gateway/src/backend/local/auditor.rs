@@ -15,16 +15,16 @@ use std::time::{Duration, Instant};
 use bytes::BytesMut;
 use fanout::RequestError;
 use fanout::service::Outgoing;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use hashbrown::HashMap;
 use logstore::id::{ClientMsgId, TimeMs};
 use parking_lot::Mutex;
 use prost::Message;
 use sequencer::state::ServiceKey;
-use skein_protocol::audit::{AuditDetails, AuditPolicy};
+use skein_protocol::audit::{AuditDetails, AuditPolicy, further_users};
 
 use super::LocalCore;
-use super::act_as_quota::{Acting, SUMMARY_INTERVAL, Summary};
+use super::act_as_quota::{Acting, Admission, SUMMARY_INTERVAL, Summary};
 use crate::auth::Role;
 use crate::backend::{Caller, SessionCheckBody, is_presence_request};
 use crate::wire::operation::Operation;
@@ -83,18 +83,23 @@ impl<'a> AuditedAction<'a> {
             details.add_response(self.operation, response);
         }
         let outcome = answer.as_ref().map_or_else(|fault| fault.code.name(), |_| "ok");
-        self.record(details, outcome).await;
+        let further = answer.as_ref().map(|response| further_users(self.operation, response)).unwrap_or_default();
+        let entry = |users| new_entry(self.core, self.actor.clone(), self.operation, self.began, vec![users], outcome);
+        let first = self.record(details, outcome);
+        join(first, join_all(further.into_iter().map(|users| log_and_store(self.core, &entry(users))))).await;
     }
 
     fn record(&self, details: AuditDetails, outcome: &str) -> impl Future<Output = ()> + use<> {
         let AuditedAction { core, operation, acting, began, .. } = *self;
         let details = acting.map(Acting::detail).into_iter().chain(details.into_proto()).collect();
         let entry = new_entry(core, self.actor.clone(), operation, began, details, outcome);
-        let storing = if acting.is_none_or(|acting| core.act_as_quotas.admit(acting, operation, &self.actor, began)) {
-            Some(log_and_store(core, &entry))
-        } else {
-            log_summarized(&entry);
-            None
+        let admit = |acting| core.act_as_quotas.admit(acting, operation, &self.actor, began);
+        let storing = match acting.map_or(Admission::OwnEntry, admit) {
+            Admission::OwnEntry => Some(log_and_store(core, &entry)),
+            Admission::Counted { due } => {
+                log_summarized(&entry);
+                due.map(|summary| log_and_store(core, &summary_entry(core, summary)))
+            }
         };
         async move {
             if let Some(storing) = storing {
@@ -154,14 +159,14 @@ pub(crate) async fn store_summaries_periodically(core: Weak<LocalCore>) {
 pub(crate) async fn store_summaries(core: &Weak<LocalCore>) {
     let Some(core) = core.upgrade() else { return };
     let keys: Vec<u64> = core.sequencer().facts().service_keys().map(|key| service_key_id(&key)).collect();
-    let storing: Vec<_> =
-        core.act_as_quotas.take_summaries(&keys).into_iter().map(|summary| store_summary(&core, summary)).collect();
+    let store = |summary| log_and_store(&core, &summary_entry(&core, summary));
+    let storing: Vec<_> = core.act_as_quotas.take_summaries(&keys).into_iter().map(store).collect();
     join_all(storing).await;
 }
 
-fn store_summary(core: &LocalCore, summary: Summary) -> impl Future<Output = ()> + use<> {
+fn summary_entry(core: &LocalCore, summary: Summary) -> proto::AuditEntry {
     let details = summary.details();
-    log_and_store(core, &new_entry(core, summary.actor, summary.operation, summary.began, details, UNKNOWN_OUTCOME))
+    new_entry(core, summary.actor, summary.operation, summary.began, details, UNKNOWN_OUTCOME)
 }
 
 fn new_entry(
