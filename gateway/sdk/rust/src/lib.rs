@@ -116,7 +116,7 @@ pub use request::{ShardSplit, SplitAction};
 pub use room::{Room, RoomBatch, RoomMessage, RoomSender, RoomSettings, RoomTimeline};
 pub use session::{
     Backlog, Batch, BatchLimits, Event, Fill, Inbox, Outbox, Progress, PushObserver, Session, SessionControl,
-    SessionOptions, SessionSender, Settled, StillBehind, Ticket, TokenSource,
+    SessionOptions, SessionSender, Settled, StillBehind, Ticket, TokenSource, end_session,
 };
 pub use stream_writer::StreamWriter;
 pub use tls::Tls;

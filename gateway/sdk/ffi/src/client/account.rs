@@ -54,8 +54,8 @@ impl SkeinClient {
     /// Ends the session, deletes its tokens, empties the store with its send queue, and closes the client. Once begun,
     /// it cannot be cancelled. It also deletes the send queue that stays after the server has ended the session.
     ///
-    /// Returns false if the server could not be told. The session and its push notifications then last until it
-    /// expires, or is ended from another device.
+    /// A client that is offline, suspended or closed connects once more for this. Returns false if the server still could
+    /// not be told. The session and its push notifications then last until it expires, or is ended from another device.
     pub async fn sign_out(&self) -> Result<bool, SkeinError> {
         self.spawn_uncancellable(sign_out(self.device.clone()))?.await?
     }

@@ -29,6 +29,7 @@ mod inbox;
 mod outbox;
 mod pacer;
 mod renewal;
+mod sign_out;
 mod stall;
 mod streams;
 mod subscriptions;
@@ -38,6 +39,7 @@ pub(crate) use driver::is_retryable;
 pub use event::{Event, Progress};
 pub use inbox::{Backlog, Fill, Inbox, StillBehind};
 pub use outbox::{Batch, BatchLimits, Outbox, Settled};
+pub use sign_out::end_session;
 #[cfg(feature = "sqlite")]
 pub(crate) use streams::FOLLOWED_STREAMS_MAX;
 

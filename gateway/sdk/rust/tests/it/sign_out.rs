@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use skein_client::store::{Client, NewFile, PresentUser, Store, StoreError};
-use skein_client::{Code, Options, Progress, RefreshingTokens, SeqId, SessionOptions, SignOut, TimeMs, Tokens, UserId};
+use skein_client::{
+    Code, Options, Progress, RefreshingTokens, SeqId, SessionOptions, SignOut, TimeMs, Tokens, UserId, end_session,
+};
+use skein_test_support::reserve_port;
 
 use crate::harness::{Device, Server, post};
 
@@ -29,7 +32,7 @@ async fn a_session_that_was_ended_keeps_only_its_queue_but_a_refused_token_keeps
     server.wait_until_files_hold("bob", &["dumpling", "anchovy"], &["marzipan"]).await;
     assert_eq!((bob.store.progress().unwrap(), bob.store.queued(None).unwrap().len()), (Progress::default(), 1));
     assert!(matches!(bob.client.send_text(chat, "too late").await, Err(StoreError::SignedOut)));
-    assert!(!bob.client.sign_out().await.unwrap());
+    assert!(bob.client.sign_out().await.unwrap());
     assert_empty(&bob.store);
     server.wait_until_files_hold("bob", &[], &["marzipan", "dumpling", "anchovy"]).await;
 
@@ -37,13 +40,39 @@ async fn a_session_that_was_ended_keeps_only_its_queue_but_a_refused_token_keeps
     let (token, mut other) = (server.login("bob").await.access_token, server.start_device("bob").await);
     let leaving = Device::start(&server.address, token.clone(), &path);
     leaving.client.wait_until_online().await.unwrap();
-    assert!(!bob.client.sign_out().await.unwrap());
+    assert!(bob.client.sign_out().await.unwrap());
     assert_eq!(other.texts(chat), ["marzipan"], "a client of the earlier session cannot empty the store again");
     assert!(leaving.client.sign_out().await.unwrap());
     post(&alice, chat, &["cardamom"]).await;
     assert!(matches!(other.wait_for_failure().await, StoreError::SignedOut));
     assert_empty(&other.store);
     assert_eq!(code_of(Device::start(&server.address, token, &path).wait_for_failure().await), Some(Code::SessionOver));
+    server.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_without_a_connection_ends_its_session_or_says_that_it_could_not() {
+    let server = Server::start().await;
+    let (token, path) = (server.login("bob").await.access_token, server.store_path("bob"));
+    let stopped = Device::start(&server.address, token.clone(), &path);
+    let client = stopped.client.clone();
+    client.wait_until_online().await.unwrap();
+    stopped.stop().await;
+    assert!(client.sign_out().await.unwrap());
+    assert_eq!(code_of(Device::start(&server.address, token, &path).wait_for_failure().await), Some(Code::SessionOver));
+
+    let (tokens, options) = (server.login("bob").await, SessionOptions::default());
+    let offline = Device::start(&reserve_port().to_string(), tokens.access_token.clone(), &path);
+    assert!(!offline.client.sign_out().await.unwrap());
+    assert!(end_session(&server.address, &options, &tokens.access_token, Some(UserId(7))).await.is_err());
+    let connection = server.connect("bob").await;
+    let open = connection.sessions().await.unwrap().len();
+    let expired =
+        RefreshingTokens::new(&server.address, Options::default(), Tokens { access_expires: TimeMs(0), ..tokens });
+    for _ in 0..2 {
+        end_session(&server.address, &options, &expired, None).await.unwrap();
+        assert_eq!(connection.sessions().await.unwrap().len(), open - 1);
+    }
     server.stop().await;
 }
 
@@ -63,7 +92,7 @@ async fn another_users_sign_in_deletes_the_queue_of_a_session_that_was_ended() {
     next.client.wait_until_online().await.unwrap();
     server.wait_until_files_hold("bob", &[], &["anchovy"]).await;
     assert_eq!(post(&alice, chat, &["the first message"]).await, SeqId(1));
-    assert!(!bob.client.sign_out().await.unwrap());
+    assert!(bob.client.sign_out().await.unwrap());
     assert_eq!(next.store.user().unwrap().unwrap().name, "alice", "the earlier client leaves her store alone");
     next.stop().await;
     server.stop().await;

@@ -96,6 +96,7 @@ struct SharedClientState {
     keys: keys::KeysState,
     /// Whether the current connection has caught up. Until then, the link is left to the list and its names.
     is_caught_up: watch::Sender<bool>,
+    sign_in: sign_out::SignIn,
     has_signed_out: AtomicBool,
     /// Set when the server has ended the session.
     session_over: OnceLock<SessionOver>,
@@ -147,6 +148,7 @@ impl Client {
             encrypted: Default::default(),
             keys: Default::default(),
             is_caught_up: watch::Sender::new(false),
+            sign_in: sign_out::SignIn { server: server.to_owned(), options: options.clone(), tokens: tokens.clone() },
             has_signed_out: AtomicBool::new(false),
             session_over: OnceLock::new(),
             stop: CancellationToken::new(),

@@ -2,31 +2,45 @@
 //!
 //! Invariant: the received data is gone before [`Updates::next`](super::Updates::next) returns the error that says so.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use skein_model::Code;
 
 use super::{Client, Store, StoreError, Worker};
 use crate::store::tables::SessionEnd;
-use crate::{SessionOver, SignOut};
+use crate::{SessionOptions, SessionOver, SignOut, TokenSource, end_session};
+
+/// The arguments with which a client started, for signing out without its connection.
+pub(super) struct SignIn {
+    pub server: String,
+    pub options: SessionOptions,
+    pub tokens: Arc<dyn TokenSource>,
+}
 
 impl Client {
     /// Ends the session on the server, stops the client and empties the store, including the send queue. It also
-    /// works after the server has ended the session.
+    /// works while the client is offline, suspended or stopped, and then makes a connection of its own.
     ///
-    /// The store is emptied even without a connection. The result is then false: the session and its push notifications
-    /// last until it expires, or is ended from another device. In either case, the application must delete its tokens.
+    /// Returns whether the session is over on the server. The application then deletes its tokens. Otherwise the store
+    /// is emptied all the same, and the application keeps the tokens only to pass them to [`end_session`] later.
     pub async fn sign_out(&self) -> Result<bool, StoreError> {
-        let connection = self.connection().ok();
-        let mut has_ended = false;
-        if let Some(connection) = connection {
+        let mut has_ended = self.shared.session_over.get().is_some();
+        if let Ok(connection) = self.connection() {
             let answer = connection.sign_out(SignOut::Current).await;
             has_ended = answer.err().is_none_or(|error| error.code() == Some(Code::SessionOver));
         }
+        // Once the store has passed to another sign-in, the token source may have passed to it too.
+        let owner = self.shared.with_store(Store::user_unless_emptied).await;
         self.shared.has_signed_out.store(true, Ordering::SeqCst);
         self.close();
-        self.shared.with_store(Store::clear).await?;
-        Ok(has_ended)
+        let cleared = self.shared.with_store(Store::clear).await;
+        if !has_ended && !matches!(owner, Err(StoreError::SignedOut)) {
+            let SignIn { server, options, tokens } = &self.shared.sign_in;
+            let user = owner.ok().flatten().map(|user| user.id);
+            has_ended = end_session(server, options, &**tokens, user).await.is_ok();
+        }
+        cleared.map(|()| has_ended)
     }
 }
 

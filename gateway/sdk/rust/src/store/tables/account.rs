@@ -66,6 +66,11 @@ impl Store {
         self.read(|tables| tables.owner())
     }
 
+    /// Like [`Store::user`], but fails with [`StoreError::SignedOut`] if the store was emptied after its client started.
+    pub(in crate::store) fn user_unless_emptied(&self) -> Result<Option<User>, StoreError> {
+        self.read(|tables| if tables.generations_behind == 0 { tables.owner() } else { Err(StoreError::SignedOut) })
+    }
+
     /// Whether this store's client has stopped because the account was deleted. Nobody can send its queue, so show that
     /// to the user now. It is deleted when the store's last clone is dropped, or else when the file is opened again.
     pub fn is_account_deleted(&self) -> bool {
