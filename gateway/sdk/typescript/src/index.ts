@@ -33,6 +33,7 @@ export type { SessionOptions } from "./session/options.js";
 export type { NewFile, NewMessage } from "./session/outgoing.js";
 export type { PendingOutcome } from "./session/sender.js";
 export { Session } from "./session/session.js";
+export { finishSignOut } from "./session/sign-out.js";
 export type { ThreadPage, ThreadQuery } from "./session/thread.js";
 export type { PresentUser, TokensJson } from "./session/tokens.js";
 export { IndexedDbStore } from "./store/indexeddb.js";

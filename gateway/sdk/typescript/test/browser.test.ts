@@ -141,12 +141,17 @@ test("tabs share the rotating refresh token, and signing out in one closes the o
   for (const page of tabs) assert.deepEqual(await awaitSeen(page, 1), ["still here"]);
 
   proxy.cut();
-  await tabs[0].evaluate(() => tab.session.signOut());
+  assert.equal(await tabs[0].evaluate(() => tab.session.signOut()), false);
   await tabs[1].waitForFunction(() => tab.session.status.state === "closed");
-  const entries = await store.evaluate((store) => {
-    return store.transaction("readonly", (reader) => reader.scan({ from: "", to: "\uffff" }));
-  });
-  assert.deepEqual(entries, []);
+  const storedKeys = () =>
+    store.evaluate(async (store) => {
+      const entries = await store.transaction("readonly", (reader) => reader.scan({ from: "", to: "\uffff" }));
+      return entries.map(([key]) => key);
+    });
+  assert.deepEqual(await storedKeys(), ["account/sign-outs"]);
+  proxy.restore();
+  assert.equal(await store.evaluate((store) => sdk.finishSignOut(store)), true);
+  assert.deepEqual(await storedKeys(), []);
 });
 
 test("a file that was queued offline survives its tab, and two tabs send it once and in order", async (context) => {

@@ -8,6 +8,7 @@ import {
   type Store,
   type TokensJson,
   connectDevice,
+  finishSignOut,
   login,
   proto,
   storedTokens,
@@ -23,6 +24,11 @@ const node = await TestNode.create();
 after(() => node.close());
 
 const never = () => new Promise<never>(() => undefined);
+
+async function assertEnded(tokens: proto.Tokens) {
+  const status = await next(await node.open({ tokens }), "status", hasState("closed"));
+  assert.equal(status.state === "closed" && status.error?.code, "session_over");
+}
 
 /** A store in which a closed session has left a received and an unsent message. */
 async function usedStore() {
@@ -124,6 +130,32 @@ test("a session that the server ends keeps the queue and the drafts for the same
   const { records } = await bob.call("message.history", { conversation, fromSeq: 2n });
   assert.deepEqual(await bob.downloadBytes(records[0]?.extras?.media[0] ?? 0n), Uint8Array.of(1, 2));
   assert.deepEqual([records.length, await holdsText(store, "my draft")], [1, true]);
+});
+
+test("a session that is closed or has not connected yet signs out on the server", async () => {
+  for (const reopens of [false, true]) {
+    const [store, tokens] = [new MemoryStore(), await node.register()];
+    const closed = await node.connect({ store, tokens });
+    await closed.close();
+    const session = reopens ? await node.open({ store }) : closed;
+    assert.deepEqual([await session.signOut(), (await storedBytes(store)).length], [true, 0]);
+    await assertEnded(tokens);
+  }
+});
+
+test("a sign-out without a network keeps only the tokens, until the server has been told", async (context) => {
+  for (const opensAnother of [false, true]) {
+    const [{ store, tokens }, proxy] = [await usedStore(), await Proxy.start(context, node)];
+    proxy.cut();
+    assert.equal(await (await node.open({ store, url: proxy.url })).signOut(), false);
+    assert.deepEqual([await holdsText(store, "received"), await storedTokens(store)], [false, undefined]);
+    assert.equal(await finishSignOut(store), false);
+    proxy.restore();
+    if (opensAnother) await node.connect({ store, tokens: await node.register() });
+    else assert.equal(await finishSignOut(store), true);
+    await eventually(async () => !(await holdsText(store, tokens.refreshToken)));
+    await assertEnded(tokens);
+  }
 });
 
 test("what an ended session has kept is deleted by a sign-out, and by another user's sign-in", async () => {

@@ -1,7 +1,7 @@
 // Chooses between the sign-in screen, a room for guests and the app, and owns the session's lifetime.
 
 import { signal, useSignal } from "@preact/signals";
-import { Session, storedTokens, storedUnsent, type proto } from "skein-client";
+import { Session, finishSignOut, storedTokens, storedUnsent, type proto } from "skein-client";
 import { baseUrl, storeName } from "../base.ts";
 import { hasCode } from "../errors.ts";
 import { Account } from "../model/account.ts";
@@ -23,6 +23,7 @@ const screen = signal<Screen>({ name: "starting" });
 // A sign-in holds for all tabs, as a sign-out does.
 const signIns = new BroadcastChannel(`${storeName}/sign-ins`);
 signIns.onmessage = () => screen.value.name === "signIn" && resumeSession();
+window.addEventListener("online", tellServerOfSignOut);
 
 export function App() {
   switch (screen.value.name) {
@@ -59,7 +60,13 @@ export async function resumeSession(): Promise<void> {
     console.error("cannot open the stored session", error);
   }
   unsubscribeFromPush();
+  tellServerOfSignOut();
   screen.value = { name: "signIn", ended };
+}
+
+/** Finishes a sign-out that happened while the server could not be reached. */
+function tellServerOfSignOut(): void {
+  openStore().then(finishSignOut).catch(console.debug);
 }
 
 async function openSession(tokens?: proto.Tokens): Promise<void> {

@@ -3,6 +3,7 @@
 //     account/owner                   the user whose data this is, and the name of this device
 //     account/tokens                  proto.Tokens
 //     account/sign-ins                how often the tokens were replaced other than by a refresh
+//     account/sign-outs               the tokens of the sign-outs that the server has yet to hear of
 //     account/gateways                the gateways that the server last listed
 //     cursor/session                  proto.Cursor
 //     cursor/audit                    proto.CursorMove from which the search for removed text continues
@@ -137,6 +138,15 @@ export interface Owner {
   name?: string | undefined;
 }
 
+/** A sign-in that the user has ended here, and that is still open on the server at `urls`. */
+export interface SignOut {
+  urls: string[];
+  user: string;
+  device: string;
+  accessToken: string;
+  refreshToken: string;
+}
+
 /** Every record from `first` to `last` that the user can see is stored. Empty if `first > last`. */
 export interface Span {
   conversation: string;
@@ -189,6 +199,13 @@ export const spans = new Table<Span>(
   ),
 );
 export const tokens = new Table("account", protobuf(proto.TokensSchema));
+export const signOuts = new Table(
+  "account",
+  json<SignOut[], SignOut[]>(
+    (list) => list,
+    (list) => list,
+  ),
+);
 export const signInCounts = new Table("account", json<number, number>(Number, Number));
 export const gatewayLists = new Table(
   "account",

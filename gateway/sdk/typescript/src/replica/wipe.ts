@@ -13,6 +13,7 @@ import {
   lostMessages,
   owners,
   signInCounts,
+  signOuts,
   tokens,
 } from "./tables.js";
 
@@ -55,6 +56,7 @@ export async function rebuild(store: Store, known?: Owner): Promise<void> {
       owners.deleteDamaged(transaction, ["owner"]),
       tokens.deleteDamaged(transaction, ["tokens"]),
       signInCounts.deleteDamaged(transaction, ["sign-ins"]),
+      signOuts.deleteDamaged(transaction, ["sign-outs"]),
       lostMessages.deleteDamaged(transaction),
       encrypted.deleteDamaged(transaction),
       repairQueue(transaction),

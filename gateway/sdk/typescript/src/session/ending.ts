@@ -6,11 +6,12 @@ import { checkAtLeast, checkPendingId } from "../arguments.js";
 import type { SkeinError } from "../error.js";
 import { type PendingMessage, listPending, readFile, readFiles } from "../replica/pending.js";
 import type { Replica } from "../replica/replica.js";
-import { EVERY_KEY, owners } from "../replica/tables.js";
+import { EVERY_KEY, owners, tokens } from "../replica/tables.js";
 import { DRAFTS, transactOrRebuild } from "../replica/wipe.js";
 import type { Store, Transaction } from "../store/store.js";
 import type { Credentials } from "./credentials.js";
 import { checkStore } from "./options.js";
+import { type Route, readSignOuts, tellServer, writeSignOuts } from "./sign-out.js";
 
 /** An offline queue, and who wrote it. */
 export interface Unsent {
@@ -37,6 +38,7 @@ export class Ending {
   constructor(
     private readonly replica: Replica,
     private readonly credentials: Credentials,
+    private readonly route: Route,
   ) {}
 
   /** Removes what must not outlast a session that ended with this error. Returns whether other tabs must end too. */
@@ -48,16 +50,32 @@ export class Ending {
     return true;
   }
 
-  /** Deletes all of the user's data. */
-  async signOut(): Promise<void> {
+  /** Deletes all of the user's data. Returns whether tokens of theirs remain for `tellServer`. */
+  async signOut(hasEnded: boolean): Promise<boolean> {
     const { store, owner } = this.replica;
     this.#handedBack.clear();
     this.drafts = new Map();
-    await transactOrRebuild(store, "readwrite", async (transaction) => {
-      const user = (await owners.get(transaction, ["owner"]))?.user ?? owner.user;
-      if (user === owner.user) transaction.delete(EVERY_KEY);
+    const keepsTokens = await transactOrRebuild(store, "readwrite", async (transaction) => {
+      const stored = await owners.get(transaction, ["owner"]);
+      if (stored && stored.user !== owner.user) return false;
+      const [waiting, open] = await Promise.all([readSignOuts(transaction), tokens.get(transaction, ["tokens"])]);
+      transaction.delete(EVERY_KEY);
+      // A later sign-in of the same user has another device name, and has not ended with this session.
+      const { device } = stored ?? owner;
+      if (open && (!hasEnded || device !== owner.device)) {
+        const { user, accessToken, refreshToken } = open;
+        waiting.push({ urls: this.route.urls, user: String(user), device, accessToken, refreshToken });
+      }
+      writeSignOuts(transaction, waiting);
+      return waiting.some(({ user }) => user === String(owner.user));
     });
     await store.deleteSetAside?.();
+    return keepsTokens;
+  }
+
+  /** Tells the server of the sign-outs that it has missed. Returns whether they have all ended. */
+  tellServer(): Promise<boolean> {
+    return tellServer(this.replica.store, this.route);
   }
 
   /** Reads a file of the offline queue, whether or not the sign-in has ended. */

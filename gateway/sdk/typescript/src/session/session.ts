@@ -59,6 +59,7 @@ import { Profiles, findUnknownPeers } from "./profiles.js";
 import { Receiver } from "./receiver.js";
 import { lostMessageSearch } from "./restore.js";
 import { type PendingOutcome, Sender } from "./sender.js";
+import { isSessionOver } from "./sign-out.js";
 import { WatchedStreams } from "./streams.js";
 import { type ThreadPage, type ThreadQuery, findThreadRefusal, readThread } from "./thread.js";
 import { type TokenProvider, withTimeLimit } from "./tokens.js";
@@ -114,6 +115,8 @@ export class Session {
   #status: Status = { state: "connecting" };
   #hello: proto.HelloReply | undefined;
   #closing: Promise<void> | undefined;
+  /** Whether the server has confirmed a sign-out. */
+  #isSignedOut = false;
 
   /** Opens a session. It waits for no server and at most for `fetchTokens`, so it also works offline. */
   static async open(options: SessionOptions): Promise<Session> {
@@ -153,7 +156,9 @@ export class Session {
       failed: (error) => void this.#end(error),
     });
     this.#credentials = new Credentials(this.#replica, provider, signIn.source !== "unconfirmed", this.#closed);
-    this.#ending = new Ending(this.#replica, this.#credentials);
+    const timeoutMs = options.requestTimeoutMs ?? DEFAULT_TIMEOUT_MS;
+    const route = { urls, openSocket: platform.openSocket, timeoutMs, provider };
+    this.#ending = new Ending(this.#replica, this.#credentials, route);
     const names = new Profiles(this.#replica);
     this.#housekeeper = new Housekeeper(this.#replica, options.deliveryReceipts ?? true, saved.staleRows, names);
     this.#housekeeper.needProfiles(saved.unknownPeers);
@@ -412,17 +417,27 @@ export class Session {
     return this.#end();
   }
 
-  /** Ends the session on the server if that is connected, empties the store, and closes the sessions of all tabs. */
-  async signOut(): Promise<void> {
-    const signOut = () => this.#link.connection?.call("account.signout", {});
+  /**
+   * Empties the store, closes the sessions of all tabs, and ends the session on the server, also without a connection.
+   * Resolves with false if the server could not be told. `finishSignOut` or the store's next session then does that.
+   */
+  async signOut(): Promise<boolean> {
+    const signOut = () =>
+      this.#link.connection?.call("account.signout", {}).then(
+        () => (this.#isSignedOut = true),
+        () => undefined,
+      );
     // The server would refuse a hang-up after the sign-out.
     const hangUps = this.#calls.stop();
     const signedOut = hangUps.length > 0 ? Promise.all(hangUps).then(signOut) : signOut();
     this.#closing ??= this.#shutDown(undefined, signedOut);
     await this.#closing;
-    await this.#ending.signOut();
+    this.#isSignedOut ||= this.#status.state === "closed" && isSessionOver(this.#status.error);
+    const mustTellServer = await this.#ending.signOut(this.#isSignedOut);
     this.#sender.clear();
     this.#announceSignOut();
+    if (mustTellServer) this.#isSignedOut = await this.#ending.tellServer();
+    return this.#isSignedOut;
   }
 
   async #checkSupport(findRefusal: (hello: proto.HelloReply) => SkeinError | undefined): Promise<void> {
@@ -452,6 +467,8 @@ export class Session {
         this.#sender.connected(connection, hello.batchMessagesMax);
         for (const part of [this.#housekeeper, this.#verifier, this.#lostMessages]) part.connected(connection);
         this.#streams.connected();
+        // After a failure, the next connection tries again.
+        this.#ending.tellServer().catch(() => undefined);
         this.#rooms.connected(connection, hello);
         this.#calls.connected(hello.history);
         this.#hello = hello;
