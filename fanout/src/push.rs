@@ -6,6 +6,8 @@
 pub use crate::outbound::http::client::{Bounds, Caller, Http};
 pub use crate::outbound::http::outcome::{AttemptResult, Pushed};
 pub use crate::outbound::http::signed as webhook;
+#[doc(hidden)]
+pub use crate::outbound::livekit::LiveKit;
 /// The former name of [`Notification`].
 #[doc(hidden)]
 pub use crate::outbound::push::Notification as Notice;

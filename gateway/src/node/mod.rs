@@ -47,7 +47,7 @@ use crate::backend::handlers::cluster::serve_peers;
 use crate::backend::handlers::{ClusterPresence, maintain_watches, publish_presence_changes};
 use crate::backend::link::LinkServer;
 use crate::backend::local::about::NodeInfo;
-use crate::backend::local::{LocalCore, auditor, last_backup};
+use crate::backend::local::{LocalCore, auditor, call_access, last_backup};
 use crate::backend::settings::Settings;
 use crate::config::{Config, MemoryPlan, RoleName};
 use crate::edge::http::StatusPage;
@@ -403,6 +403,10 @@ impl PreparedNode {
         tokio::spawn(maintain_watches(Arc::downgrade(&core)));
         let backend = Arc::downgrade(&core);
         tokio::spawn(auditor::store_summaries_periodically(backend.clone()));
+        // A trial has old members, and may be configured with the real cluster's LiveKit.
+        if !data_dir::is_trial(sequencer.history()) {
+            tokio::spawn(call_access::check_participants_periodically(backend.clone()));
+        }
         start_push(&self.config, &core, &credentials)?;
         self.http_server.spawn_until_closed(last_backup::export_time(Arc::downgrade(&sequencer)));
         let PreparedNode {

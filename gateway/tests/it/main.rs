@@ -21,6 +21,7 @@ mod end_to_end;
 mod entries_per_frame;
 mod explain;
 mod external_login;
+mod group_calls;
 mod http;
 mod ipconf;
 mod limits;

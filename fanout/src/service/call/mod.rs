@@ -4,6 +4,7 @@
 //!   start, answer, end, keep-alive    a command, which the shard's state machine decides    `change`
 //!   signals, changes of state         a hint from each replica to its subscribers           `relay`
 //!   rings, timeouts                   a job on each replica                                 `sweep`
+//!   calls in groups                   LiveKit's rooms are compared with the groups          `participants`
 //! ```
 //!
 //! Invariants:
@@ -13,6 +14,7 @@
 //!   of the two devices.
 
 mod change;
+mod participants;
 mod relay;
 mod stored;
 mod sweep;
@@ -211,23 +213,8 @@ impl Calls {
     /// Checks that a user may have credentials for a call in a conversation. Returns whether they may also speak.
     pub async fn check_access(&self, user: UserId, conversation: ConversationId) -> Result<bool, RequestError> {
         check_destination_conversation(user, conversation).map_or(Ok(()), Err)?;
-        let is_group = matches!(parse_conversation_id(conversation)?, ConversationName::Group(_));
-        let check = |state: &StateView<'_>| {
-            let is_active = state.member(conversation, user).ok_or_else(no_such_conversation).map(MemberRow::is_active);
-            // A user who may not write back can still answer.
-            let writer =
-                state.conversation(conversation).and_then(|row| row.call()).map_or(user, |call| call.caller.user);
-            match state.check_may_write(conversation, writer) {
-                _ if is_group && !is_active? => Err(not_member_error()),
-                _ if is_group && state.is_encrypted(conversation) => {
-                    Err(RequestError::new(Code::NotAllowed, "an encrypted group has no calls: LiveKit could listen"))
-                }
-                Ok(()) => Ok(true),
-                Err(Refusal::Muted | Refusal::AdminsPost) => Ok(false),
-                Err(refusal) => Err(refusal.into()),
-            }
-        };
-        self.core.shard_of(conversation).read_linearizable(check).await?
+        parse_conversation_id(conversation)?;
+        self.core.shard_of(conversation).read_linearizable(|state| access_in(state, user, conversation)).await?
     }
 
     /// Applies the rules of a send that the state machine does not know, and opens the conversation.
@@ -323,4 +310,21 @@ fn check_signal_length(signal: &CallSignal, most: usize) -> Result<(), RequestEr
 
 fn call_ended() -> RequestError {
     RequestError::new(Code::NotAllowed, "the call has ended")
+}
+
+/// Checks that a user may be in a conversation's call. Returns whether they may also speak.
+fn access_in(state: &StateView<'_>, user: UserId, conversation: ConversationId) -> Result<bool, RequestError> {
+    let is_group = matches!(conversation.name(), Some(ConversationName::Group(_)));
+    let is_active = state.member(conversation, user).ok_or_else(no_such_conversation).map(MemberRow::is_active);
+    // A user who may not write back can still answer.
+    let writer = state.conversation(conversation).and_then(|row| row.call()).map_or(user, |call| call.caller.user);
+    match state.check_may_write(conversation, writer) {
+        _ if is_group && !is_active? => Err(not_member_error()),
+        _ if is_group && state.is_encrypted(conversation) => {
+            Err(RequestError::new(Code::NotAllowed, "an encrypted group has no calls: LiveKit could listen"))
+        }
+        Ok(()) => Ok(true),
+        Err(Refusal::Muted | Refusal::AdminsPost) => Ok(false),
+        Err(refusal) => Err(refusal.into()),
+    }
 }

@@ -1,27 +1,35 @@
 //! Signs the credentials with which devices reach the servers that carry a call's audio and video.
 //!
-//! Invariant: those servers are never contacted. They check a credential with the secret that they share with this node.
+//! Invariant: a credential is signed without contacting those servers, which check it with a shared secret. Only the
+//! leader of the first shard calls LiveKit, to remove the participants who have lost their access.
+
+use std::sync::Weak;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use fanout::push::{Secret, read_secret};
+use fanout::push::{LiveKit, Secret, read_secret};
 use fanout::{Code, RequestError};
 use jsonwebtoken::{EncodingKey, Header};
 use logstore::id::{ConversationId, TimeMs, UserId};
 use ring::hmac;
 use serde_json::json;
 
+use super::LocalCore;
 use crate::config::CallsConfig;
 use crate::wire::proto::{CallAccess, IceServer, LiveKitAccess};
 
 /// A LiveKit token is valid from this long ago, in case LiveKit's clock is behind.
 const CLOCK_SKEW_SECONDS: u64 = 60;
+/// The pause between two checks of LiveKit's participants, each of which takes a request for every room.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The `[calls]` section with its secrets.
 pub(crate) struct CallAccessSigner {
     config: CallsConfig,
     turn_secret: Option<Secret>,
     livekit_secret: Option<Secret>,
+    livekit: Option<LiveKit>,
 }
 
 /// A member who joins a group's call.
@@ -38,10 +46,14 @@ impl CallAccessSigner {
             let secret = (!file.as_os_str().is_empty()).then(|| read_secret(file).and_then(check_is_bare)).transpose();
             secret.map_err(|why| format!("key \"calls.{key}\": {}: {why}", file.display()))
         };
+        let livekit_secret = read("livekit_secret_file", &config.livekit_secret_file)?;
+        let livekit =
+            livekit_secret.as_ref().map(|secret| LiveKit::open(&config.livekit_url, &config.livekit_key, secret));
         Ok(CallAccessSigner {
             config: config.clone(),
             turn_secret: read("turn_secret_file", &config.turn_secret_file)?,
-            livekit_secret: read("livekit_secret_file", &config.livekit_secret_file)?,
+            livekit_secret,
+            livekit: livekit.transpose().map_err(|why| format!("key \"calls.livekit_url\": {why}"))?,
         })
     }
 
@@ -101,7 +113,26 @@ impl CallAccessSigner {
     }
 }
 
-/// Neither server is ever asked, so a file with more than the secret would only show as calls that do not connect.
+/// Keeps LiveKit's rooms in line with the groups, until the node has stopped.
+pub(crate) async fn check_participants_periodically(core: Weak<LocalCore>) {
+    let mut was_failing = false;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let Some(core) = core.upgrade() else { return };
+        let (signer, calls) = (core.call_access.load_full(), core.services.calls.clone());
+        // A node in recovery has old members.
+        let is_in_charge = core.sequencer().metadata_shard().leads() && !core.sequencer().is_read_only();
+        drop(core);
+        let Some(livekit) = signer.livekit.as_ref().filter(|_| is_in_charge) else { continue };
+        let checked = calls.check_participants(livekit).await;
+        if let Some(why) = checked.as_ref().err().filter(|_| !was_failing) {
+            tracing::warn!(why, "cannot check LiveKit's participants, so removed members stay in calls; will retry");
+        }
+        was_failing = checked.is_err();
+    }
+}
+
+/// A file with more than the secret would only show as calls that do not connect.
 fn check_is_bare(secret: Secret) -> Result<Secret, String> {
     let text = secret.reveal();
     let is_more = text.contains(char::is_whitespace) || text.starts_with(['"', '\'', '#']) || text.contains("secret=");

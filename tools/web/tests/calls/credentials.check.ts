@@ -2,7 +2,10 @@
 
 import { TokenVerifier } from "livekit-server-sdk";
 import { randomBytes } from "node:crypto";
+import { once } from "node:events";
 import { writeFile } from "node:fs/promises";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { setTimeout } from "node:timers/promises";
 import { TurnClient, type Credential } from "./coturn.ts";
 import { test as base, expect } from "./fixtures.ts";
@@ -24,11 +27,14 @@ const withLiveKit = base.extend({
   // eslint-disable-next-line no-empty-pattern -- Playwright reads a fixture's needs from this pattern.
   settings: async ({}, use, info) => {
     await writeFile(info.outputPath("secret"), `${LIVEKIT_SECRET}\n`, { mode: 0o600 });
+    const withoutRooms = createServer((_, response) => response.end("{}")).listen(0, "127.0.0.1");
+    await once(withoutRooms, "listening");
     await use({
-      "calls.livekit_url": "wss://livekit.invalid",
+      "calls.livekit_url": `ws://127.0.0.1:${(withoutRooms.address() as AddressInfo).port}`,
       "calls.livekit_key": "skein",
       "calls.livekit_secret_file": info.outputPath("secret"),
     });
+    withoutRooms.close();
   },
 });
 
@@ -66,7 +72,7 @@ withLiveKit("LiveKit's library accepts a member's token, which grants one room",
   const verifier = new TokenVerifier("skein", LIVEKIT_SECRET);
   const { livekit, expires_ms } = await bob.call<Access>("call.access", { conversation });
   const claims = await verifier.verify(livekit.token);
-  expect(livekit.url).toBe("wss://livekit.invalid");
+  expect(livekit.url).toMatch(/^ws:\/\/127\.0\.0\.1:\d+$/);
   expect(claims).toMatchObject({ sub: bob.user, exp: Math.floor(expires_ms / 1000) });
   expect(claims.video).toEqual({
     room: livekit.room,
