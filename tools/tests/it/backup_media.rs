@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 use crate::support::test_node::{CommandOutput, TestNode, snapshot};
 
+pub const ALLOW: &str = "--allow-missing-media";
+
 /// Uploads a file as `user`, and returns its id.
 pub fn upload(node: &TestNode, user: &str, content: &str) -> String {
     let file = node.path("upload.txt");
@@ -39,14 +41,19 @@ fn media_files_are_copied_once_and_damage_is_found() {
     node.sign_in("alice");
     ["", "duck"].into_iter().for_each(|content| drop(upload(&node, "alice", content)));
     assert_eq!(node.admin(&["backup", "save", backups.to_str().unwrap(), "--no-media"])[0]["media_files"], 0);
-    assert!(restore(&node, "without", "1").done().stderr_text().contains("2 media files are not in the backup"));
+    assert!(restore(&node, "without", "1").ended_with(5).stderr_text().contains("lacks 2 media files"));
+    backup(&node, "restore", &["--data-dir", node.path("allowed").to_str().unwrap(), ALLOW]).done();
+    assert_eq!(backup(&node, "status", &["--deep"]).ended_with(5).json()[0]["missing_media_files"], 2);
     assert_eq!(node.save(&backups)["new_media_files"], 2);
+    backup(&node, "status", &["--deep"]).done();
 
     ["swan", "goose"].into_iter().for_each(|content| drop(upload(&node, "alice", content)));
     std::fs::write(path_of(&node.data(), "goose"), "moose").unwrap();
-    let saved = node.save(&backups);
+    let saved = backup(&node, "save", &["--data-dir", node.data().to_str().unwrap()]).ended_with(5).json().remove(0);
     assert!(saved["media_files"] == 3 && saved["new_media_files"] == 1 && saved["missing_media_files"] == 1, "{saved}");
-    assert_eq!(backup(&node, "status", &["--deep"]).done().json()[2]["missing_media_files"], 1);
+    assert_eq!(backup(&node, "status", &["--deep"]).ended_with(5).json()[2]["missing_media_files"], 1);
+    backup(&node, "status", &["--deep", ALLOW]).done();
+    restore(&node, "third", "3").ended_with(5);
     restore(&node, "second", "2").done();
     assert_eq!(contents(&node.path("second")), ["", "duck"]);
 
@@ -58,8 +65,8 @@ fn media_files_are_copied_once_and_damage_is_found() {
     std::fs::remove_file(&duck).unwrap();
     backup(&node, "status", &[]).ended_with(5);
     restore(&node, "incomplete", "2").ended_with(5);
-    assert_eq!(node.save(&backups)["new_media_files"], 1);
-    backup(&node, "status", &["--deep"]).done();
+    assert_eq!(node.admin(&["backup", "save", backups.to_str().unwrap(), ALLOW])[0]["new_media_files"], 1);
+    backup(&node, "status", &["--deep", ALLOW]).done();
 
     for (list, cause) in [("media 1\n", "truncated"), ("media 1\nend 2 0\n", "damaged"), ("media 2\n", "format 2")] {
         std::fs::write(backups.join("saves/0000000002.media"), list).unwrap();

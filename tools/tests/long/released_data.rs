@@ -365,11 +365,16 @@ pub fn assert_every_node_answers(cluster: &mut DevCluster, fixture: &Path) {
     }
 }
 
+/// Backups of releases before 0.3.0 have no media files.
+fn allowance_for(backups: &Path) -> &'static [&'static str] {
+    if backups.join("media").exists() { &[] } else { &["--allow-missing-media"] }
+}
+
 fn assert_backups_restore(fixture: &Path) {
     let (backups, moment) = (fixture.join("backups"), std::fs::read_to_string(fixture.join("moment.txt")).unwrap());
     for at in [&[][..], &["--at", &moment]] {
         let mut env = unstarted_node();
-        env.admin(&[&["backup", "restore", backups.to_str().unwrap()], at].concat());
+        env.admin(&[&["backup", "restore", backups.to_str().unwrap()], at, allowance_for(&backups)].concat());
         env.start();
         assert_exports(&env, &fixture.join("saved.jsonl"));
         assert_recorded_responses(&env, fixture, WRITE_ROUNDS_IN_BACKUPS, &[]);
@@ -388,7 +393,10 @@ fn assert_backups_reshard(name: &str, layout: &str, counts: &[&str]) {
     let (backups, moment) = (fixture.join("backups"), std::fs::read_to_string(fixture.join("moment.txt")).unwrap());
     for (place, count) in counts.iter().enumerate() {
         let (mut env, at) = (unstarted_node(), if place == 1 { &["--at", &moment][..] } else { &[] });
-        env.admin(&[&["backup", "restore", backups.to_str().unwrap(), "--shards", count], at].concat());
+        env.admin(
+            &[&["backup", "restore", backups.to_str().unwrap(), "--shards", count], at, allowance_for(&backups)]
+                .concat(),
+        );
         expect_slots_of(&ShardTable::even(count.parse().unwrap()), fixture);
         env.admin(&["log", "verify", "--deep"]);
         env.start();

@@ -7,7 +7,7 @@ use clap::Args as ClapArgs;
 use gateway::config::{Config, RoleName};
 use gateway::node::restore::{self, Backup, Role, Share};
 
-use super::restore::{media_dir_of, report_missing_media};
+use super::restore::{describe_missing_media, media_dir_of};
 use super::share;
 use super::source::{Selection, Source};
 use crate::common::exit::Failure;
@@ -73,8 +73,8 @@ fn backup_of(source: Source, request: String, config: &Config) -> anyhow::Result
         table: source.table.clone(),
         write_share: Arc::new(move |share: &Share| {
             let restored = share::write(&source, share, &dir, &media_dir).map_err(|error| format!("{error:#}"))?;
-            if let Err(damage) = report_missing_media(restored.media, &media_dir) {
-                tracing::error!("{}", damage.into_message());
+            if let Some(problem) = describe_missing_media(restored.media, &media_dir) {
+                tracing::error!("{problem}");
             }
             Ok(restored.digests)
         }),

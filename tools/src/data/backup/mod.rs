@@ -50,7 +50,8 @@ enum Command {
     /// Back up a running node
     ///
     /// Takes a consistent snapshot of all shards, and copies the media files in all nodes' directories. Files that
-    /// earlier backups already hold are checked and reused, or fetched again if they are damaged.
+    /// earlier backups already hold are checked and reused, or fetched again if they are damaged. If a media file cannot
+    /// be fetched, the backup is kept, and the exit code is 5.
     ///
     /// For an S3 store, set AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and AWS_REGION, and AWS_ENDPOINT_URL unless the
     /// store is Amazon's. The nodes send their files straight to the bucket, and need no credentials.
@@ -73,7 +74,7 @@ received after the backup. Backups contain no keys: copy the old ones, or create
     Restore(restore::Args),
     /// List backups and the points in time they can restore
     ///
-    /// With --deep, also verifies every byte.
+    /// With --deep, also verifies every byte, and that no backup lacks a media file.
     #[command(
         after_help = "Examples:\n  skein backup status ./backups\n  skein backup status ./backups --deep -o json"
     )]
@@ -111,6 +112,13 @@ pub struct BackupRow {
     /// The latest time to which this backup allows a point-in-time restore.
     points_to_ms: Option<u64>,
     state: String,
+}
+
+impl BackupRow {
+    /// The number of media files that the backup could not fetch.
+    pub fn missing_media_files(&self) -> u64 {
+        self.media.missing_media_files
+    }
 }
 
 impl Row for BackupRow {

@@ -18,10 +18,10 @@ use logstore::id::{HistoryId, NodeId, TimeMs};
 use sequencer::{Level, sealed_level};
 use serde::Serialize;
 
-use super::media::RestoredMedia;
+use super::media::{MissingMedia, RestoredMedia};
 use super::share::{self, Restored};
 use super::source::{Selection, Source};
-use crate::common::exit::{Failure, Outcome};
+use crate::common::exit::Outcome;
 use crate::common::output::{Printer, Row, warn_if_exposed};
 
 /// Id of the restored node, which is the only Raft voter of every shard.
@@ -44,6 +44,8 @@ pub struct Args {
     /// Directory for the media files [default: media.directory of --cluster-config, or media in the data directory]
     #[arg(long, value_name = "DIR")]
     media_dir: Option<PathBuf>,
+    #[command(flatten)]
+    missing: MissingMedia,
 }
 
 /// Summary of a restore.
@@ -122,7 +124,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         media_files: laid_out.media.files,
         missing_media_files: laid_out.media.missing,
     })?;
-    report_missing_media(laid_out.media, &media_dir)
+    args.missing.report(describe_missing_media(laid_out.media, &media_dir))
 }
 
 pub(super) fn media_dir_of(config: &Config) -> PathBuf {
@@ -130,20 +132,21 @@ pub(super) fn media_dir_of(config: &Config) -> PathBuf {
     if configured.as_os_str().is_empty() { config.data_dir.join("media") } else { configured.clone() }
 }
 
-pub(super) fn report_missing_media(RestoredMedia { missing, is_damaged, .. }: RestoredMedia, dir: &Path) -> Outcome {
+/// Describes the files that the restore has lost, if there are any. Warns about those that no backup could have held.
+pub(super) fn describe_missing_media(media: RestoredMedia, dir: &Path) -> Option<String> {
+    let RestoredMedia { missing, elsewhere, is_damaged, .. } = media;
+    let lacks = format!("the node is restored and can start, but lacks {missing} media files");
     if is_damaged {
-        return Err(Failure::Mismatch(format!(
-            "the node is restored and can start, but lacks {missing} media files, because the backup is damaged; see \
-             `skein backup status --deep`"
-        )));
+        return Some(format!("{lacks}, because the backup is damaged (see `skein backup status --deep`)"));
     }
-    if missing > 0 {
-        eprintln!(
-            "skein: warning: {missing} media files are not in the backup; unless they were moved to S3, copy them to {}",
-            dir.join("kept").display()
-        );
+    if missing > elsewhere {
+        let remedy = format!("unless they are in S3, copy them to {}", dir.join("kept").display());
+        return Some(format!("{lacks} that are not in the backup ({remedy})"));
     }
-    Ok(())
+    if elsewhere > 0 {
+        eprintln!("skein: warning: {elsewhere} media files are not in the backup: they were in S3, or already gone");
+    }
+    None
 }
 
 /// Loads the configuration of the new cluster's first node, and checks that the backup can be restored as a cluster.

@@ -17,7 +17,7 @@ use logstore::SegmentSet;
 use super::catalog::Catalog;
 use super::entries::{self, FetchOutcome};
 use super::lock::Lock;
-use super::media::{self, MediaStats};
+use super::media::{self, MediaStats, MissingMedia};
 use super::metadata::Save;
 use super::source::own_rows;
 use super::store::Store;
@@ -44,6 +44,8 @@ pub(super) struct Args {
     /// Leave out the media files
     #[arg(long)]
     no_media: bool,
+    #[command(flatten)]
+    missing: MissingMedia,
     /// Read about this much of the reused segments in full, and as much of the media files; or "all" [default: 4GiB]
     ///
     /// Consecutive backups read different files. The others are checked by their size and footer.
@@ -98,16 +100,21 @@ pub(super) fn run(args: &Args, globals: &GlobalOptions, printer: &mut Printer) -
         verify: args.verify.unwrap_or(VERIFY_BYTES),
         limit: args.timeout,
     };
-    let attempt = |globals: &GlobalOptions| {
-        save(&store, &args.admin, &options, globals).inspect(|_| report_to_cluster(&args.admin, globals))
-    };
+    let attempt =
+        |globals: &GlobalOptions| save(&store, &args.admin, &options, globals).map(|saved| (saved, globals.clone()));
     let mut saved = attempt(globals);
     for server in &args.fallback_servers {
         let Err(failure) = saved else { break };
         eprintln!("skein: {}; continuing with {server}", fanout::text::escape_output(&failure.into_message()));
         saved = attempt(&GlobalOptions { server: Some(server.clone()), ..globals.clone() });
     }
-    printer.one(&saved?)
+    let (saved, globals) = saved?;
+    printer.one(&saved)?;
+    let missing = saved.missing_media_files();
+    let problem = format!("the backup is saved, but lacks {missing} media files, which the next save tries again");
+    args.missing.report((missing > 0).then_some(problem))?;
+    report_to_cluster(&args.admin, &globals);
+    Ok(())
 }
 
 /// Takes a consistent snapshot of a running node and adds it to the store.

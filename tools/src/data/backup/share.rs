@@ -64,7 +64,7 @@ pub(super) fn write(source: &Source, share: &Share, dir: &Path, media_dir: &Path
     let snapshot = writer.snapshot()?;
     let planted = writer.write_shards(&snapshot)?;
     let is_ours = |media| share.media_holder(media) == share.node;
-    let media = media::restore(&source.store, source.save.save, &snapshot.sets, &source.known, is_ours, media_dir)?;
+    let media = media::restore(source, &snapshot.sets, is_ours, media_dir)?;
     writer.clear(REPLAY_DIR)?;
     create_journal(&writer.disk, share.node, &planted)?;
     let mut restored =

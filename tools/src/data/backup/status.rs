@@ -6,6 +6,7 @@ use clap::Args as ClapArgs;
 use hashbrown::HashSet;
 
 use super::catalog::Catalog;
+use super::media::{MediaStats, MissingMedia};
 use super::metadata::{Save, SavedShard};
 use super::store::{DAMAGE_REMEDY, Store, is_damage};
 use super::{BackupRow, FetchStats, entries, media, points, row};
@@ -22,6 +23,8 @@ pub(super) struct Args {
     /// Verify every byte
     #[arg(long)]
     deep: bool,
+    #[command(flatten)]
+    missing: MissingMedia,
 }
 
 /// Checks a series of backups. A file that several share is read once.
@@ -43,7 +46,10 @@ pub(super) fn run(args: &Args, printer: &mut Printer) -> Outcome {
         (1..=saves.len()).map(|count| checker.describe_newest(&saves[..count])).collect::<Result<_, _>>()?;
     printer.list(&rows)?;
     match intact.iter().filter(|is_intact| !**is_intact).count() + unreadable.len() {
-        0 => Ok(()),
+        0 => {
+            let lacking = rows.iter().filter(|row| args.deep && row.missing_media_files() > 0).count();
+            args.missing.report((lacking > 0).then(|| format!("{lacking} backups lack media files")))
+        }
         bad => {
             let files: String = unreadable.iter().map(|one| format!("; {}", one.why)).collect();
             Err(Failure::Mismatch(format!("{bad} backups cannot be restored in full{files}; {DAMAGE_REMEDY}")))
@@ -79,9 +85,10 @@ impl Checker<'_> {
                 (new.files, new.bytes) = (new.files + 1, new.bytes + info.file_bytes);
             }
         }
-        let media = self.media.check(self.store, save.save, self.is_deep);
+        let media = self.check_media(save);
         let stats = media.as_ref().copied().unwrap_or_default();
         let (state, is_intact) = match self.check_log(earlier, save).and(media.map(drop)) {
+            Ok(()) if self.is_deep && stats.missing_media_files > 0 => ("lacks media files".to_owned(), true),
             Ok(()) if self.is_deep => ("verified".to_owned(), true),
             Ok(()) => ("complete".to_owned(), true),
             // A prune removes a backup's metadata first.
@@ -91,6 +98,15 @@ impl Checker<'_> {
             Err(error) => (format!("{error:#}"), false),
         };
         Ok((row(save, new, stats, points::range_added_by_newest(saves), &state)?, is_intact))
+    }
+
+    /// A deep check counts the files that are missing now, instead of those that the backup could not fetch.
+    fn check_media(&mut self, save: &Save) -> anyhow::Result<MediaStats> {
+        let mut stats = self.media.check(self.store, save.save, self.is_deep)?;
+        if self.is_deep {
+            stats.missing_media_files = media::count_missing(self.store, save)?;
+        }
+        Ok(stats)
     }
 
     /// Checks a backup's segments, and its log entries unless a prune has removed them with their predecessor.

@@ -30,4 +30,4 @@ pub mod verify;
 mod write;
 
 pub use left_out::warn_about_left_out;
-pub use write::{ExportScope, ExportTotals, scan_state_table, write};
+pub use write::{ExportScope, ExportTotals, find_row, scan_state_table, write};

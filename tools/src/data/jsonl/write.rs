@@ -173,15 +173,15 @@ impl<W: Write> ExportWriter<'_, W> {
 
     /// Returns the external id that leads to this user, if there is one.
     fn external_id_of(&self, user: UserId) -> anyhow::Result<Option<String>> {
-        let Some(Row::ExternalId(ExternalIdRow { id })) = self.find_row(&Key::ExternalId(user))? else {
+        let Some(Row::ExternalId(ExternalIdRow { id })) = find_row(self.sets, &Key::ExternalId(user))? else {
             return Ok(None);
         };
-        let claim = self.find_row(&Key::Name(ExternalIdRow::name_key(&id)))?;
+        let claim = find_row(self.sets, &Key::Name(ExternalIdRow::name_key(&id)))?;
         Ok(matches!(claim, Some(Row::Name(claim)) if claim.user == user).then_some(id))
     }
 
     fn keys_of(&self, user: UserId) -> anyhow::Result<Option<AccountKeys>> {
-        let Some(Row::Identity(row)) = self.find_row(&Key::Identity(user))? else { return Ok(None) };
+        let Some(Row::Identity(row)) = find_row(self.sets, &Key::Identity(user))? else { return Ok(None) };
         Ok(AccountKeys::of(&row))
     }
 
@@ -189,7 +189,7 @@ impl<W: Write> ExportWriter<'_, W> {
         for number in keys.trimmed + 1..=keys.last_item {
             let missing =
                 || anyhow::anyhow!("item {number} of the key log of conversation {id} is missing or incomplete");
-            let row = |piece| self.find_row(&Key::KeyLog(id, number, piece));
+            let row = |piece| find_row(self.sets, &Key::KeyLog(id, number, piece));
             let Some(Row::KeyLog(KeyLogRow::Item(item))) = row(0)? else { return Err(missing()) };
             let mut data = Vec::new();
             for piece in 1..=item.pieces() {
@@ -199,17 +199,6 @@ impl<W: Write> ExportWriter<'_, W> {
             self.write_line(&Line::Key(KeyItemLine::of(number, *item, data)))?;
         }
         Ok(())
-    }
-
-    /// Reads a row from the shard that has it.
-    fn find_row(&self, key: &Key) -> anyhow::Result<Option<Row>> {
-        let encoded = key.encode();
-        for set in self.sets {
-            if let Some(value) = set.delta_get(&encoded, SegmentOrdinal(0))?.flatten() {
-                return Ok(Some(Row::decode(key, &value).map_err(malformed_row_error)?));
-            }
-        }
-        Ok(None)
     }
 
     fn write_names(&mut self) -> anyhow::Result<()> {
@@ -229,7 +218,7 @@ impl<W: Write> ExportWriter<'_, W> {
     /// Checks whether an account exists. An account can exist even if the reservation of its name is still unconfirmed
     /// in the snapshot.
     fn account_exists(&self, user: UserId) -> anyhow::Result<bool> {
-        Ok(self.find_row(&Key::User(user))?.is_some())
+        Ok(find_row(self.sets, &Key::User(user))?.is_some())
     }
 
     fn write_relations(&mut self) -> anyhow::Result<()> {
@@ -385,6 +374,17 @@ pub fn scan_state_table(
         let row = Row::decode(&key, &value).map_err(malformed_row_error)?;
         Ok((key, row))
     }))
+}
+
+/// Reads a row from the shard that has it.
+pub fn find_row(sets: &[Arc<SegmentSet>], key: &Key) -> anyhow::Result<Option<Row>> {
+    let encoded = key.encode();
+    for set in sets {
+        if let Some(value) = set.delta_get(&encoded, SegmentOrdinal(0))?.flatten() {
+            return Ok(Some(Row::decode(key, &value).map_err(malformed_row_error)?));
+        }
+    }
+    Ok(None)
 }
 
 fn malformed_row_error(bad: sequencer::Malformed) -> anyhow::Error {

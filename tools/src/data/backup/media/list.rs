@@ -56,15 +56,15 @@ pub(in crate::data::backup) fn remove(store: &Store, save: u64) -> anyhow::Resul
     crate::data::backup::fetch::remove_if_exists(&store.staging_dir().join(media_list_path(save)))
 }
 
-/// Visits the listed files, and returns the number of missing ones.
+/// Visits the listed files, and returns the number of missing ones. `None` if the backup has no list.
 pub(super) fn read(
     store: &Store,
     save: u64,
     mut visit: impl FnMut(Content) -> anyhow::Result<()>,
-) -> anyhow::Result<u64> {
+) -> anyhow::Result<Option<u64>> {
     let path = media_list_path(save);
     let mut file = match store.read(&path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         opened => BufReader::new(opened.with_context(|| format!("cannot read {store}/{path}"))?),
     };
     let damaged = || anyhow!("{store}/{path} is damaged or truncated");
@@ -80,7 +80,9 @@ pub(super) fn read(
     loop {
         let line = next_line()?;
         match line.split(' ').collect::<Vec<_>>()[..] {
-            ["end", files, missing] if files.parse() == Ok(count) => return missing.parse().map_err(|_| damaged()),
+            ["end", files, missing] if files.parse() == Ok(count) => {
+                return missing.parse().map(Some).map_err(|_| damaged());
+            }
             [sha256, size] if sha256.len() == 64 && sha256.bytes().all(|digit| digit.is_ascii_hexdigit()) => {
                 visit(Content { sha256: sha256.to_owned(), size: size.parse().map_err(|_| damaged())? })?;
             }

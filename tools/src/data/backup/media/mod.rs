@@ -23,6 +23,7 @@ use self::content::Content;
 use super::erased::KnownErasures;
 use super::metadata::Save;
 use super::store::{Store, is_damage};
+use crate::common::exit::{Failure, Outcome};
 
 pub(super) use content::CONTENT_DIR;
 pub(super) use fetch::fetch;
@@ -38,6 +39,26 @@ pub struct MediaStats {
     pub new_media_files: u64,
     /// Number of files that could not be fetched.
     pub missing_media_files: u64,
+}
+
+/// The option of every command that fails if it leaves media files behind.
+#[derive(clap::Args, Clone, Copy)]
+pub struct MissingMedia {
+    /// Succeed even if media files are missing, instead of exiting with code 5
+    #[arg(long)]
+    allow_missing_media: bool,
+}
+
+impl MissingMedia {
+    /// Fails with `problem`, if there is one, or only warns if that is allowed.
+    pub fn report(self, problem: Option<String>) -> Outcome {
+        let Some(problem) = problem else { return Ok(()) };
+        if !self.allow_missing_media {
+            return Err(Failure::Mismatch(format!("{problem}; --allow-missing-media accepts that")));
+        }
+        eprintln!("skein: warning: {problem}");
+        Ok(())
+    }
 }
 
 impl MediaStats {
@@ -77,8 +98,21 @@ impl Checker {
             stats.add(&content, self.intact.insert(content.clone()));
             Ok(())
         })?;
-        Ok(MediaStats { missing_media_files, ..stats })
+        Ok(MediaStats { missing_media_files: missing_media_files.unwrap_or(0), ..stats })
     }
+}
+
+/// Counts the files that a backup has left out or could not fetch, and that no other backup in the store has.
+pub(super) fn count_missing(store: &Store, save: &Save) -> anyhow::Result<u64> {
+    if list::read(store, save.save, |_| Ok(()))? == Some(0) {
+        return Ok(0);
+    }
+    let mut missing = 0;
+    rows::visit_files(&store.sets(save)?, &KnownErasures::of_backup(store, save)?.by_user(), |_, content| {
+        missing += u64::from(content.is_intact(store, false)? != Some(true));
+        anyhow::Ok(())
+    })?;
+    Ok(missing)
 }
 
 /// Adds the paths of the media files that a backup may need to `needed`. Besides those in its list, these are the files

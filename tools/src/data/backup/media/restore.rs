@@ -10,31 +10,35 @@ use anyhow::Context;
 use hashbrown::HashSet;
 use logstore::SegmentSet;
 use logstore::id::MediaId;
+use sequencer::state::Key;
+use sequencer::store::Row;
 
 use super::content::{BUFFER_BYTES, Content, Draft};
 use super::list;
 use super::rows::visit_files;
-use crate::data::backup::erased::KnownErasures;
+use crate::data::backup::source::Source;
 use crate::data::backup::store::{Store, StoredFile};
+use crate::data::jsonl::find_row;
 
 #[derive(Clone, Copy, Default)]
 pub(in crate::data::backup) struct RestoredMedia {
     pub(in crate::data::backup) files: u64,
     /// Number of files that were not restored.
     pub(in crate::data::backup) missing: u64,
+    /// How many of those no backup could have fetched: they had moved to S3, or the server no longer had them.
+    pub(in crate::data::backup) elsewhere: u64,
     /// Whether the backup should have had some of those.
     pub(in crate::data::backup) is_damaged: bool,
 }
 
-/// Copies this node's files of `sets`, which come from backup `save`, into the media directory `to`.
+/// Copies this node's files of `sets`, which come from `source`, into the media directory `to`.
 pub(in crate::data::backup) fn restore(
-    store: &Store,
-    save: u64,
+    source: &Source,
     sets: &[Arc<SegmentSet>],
-    known: &KnownErasures,
     is_ours: impl Fn(MediaId) -> bool,
     to: &Path,
 ) -> anyhow::Result<RestoredMedia> {
+    let Source { store, save, known, .. } = source;
     let (mut restored, mut lacking) = (RestoredMedia::default(), HashSet::new());
     visit_files(sets, &known.by_user(), |media, content| {
         if !is_ours(media) {
@@ -58,21 +62,26 @@ pub(in crate::data::backup) fn restore(
             restored.files += 1;
         } else {
             restored.missing += 1;
+            restored.elsewhere += u64::from(is_uploaded_in(&source.sets, media)?);
             lacking.insert(content);
         }
         anyhow::Ok(())
     })?;
-    restored.is_damaged |= !lacking.is_empty() && may_list_any(store, save, &lacking);
+    let mut is_listed = false;
+    let unfetched = list::read(store, save.save, |content| {
+        is_listed |= lacking.contains(&content);
+        Ok(())
+    });
+    restored.is_damaged |= is_listed || (!lacking.is_empty() && unfetched.is_err());
+    if !matches!(unfetched, Ok(Some(0))) {
+        restored.elsewhere = 0;
+    }
     Ok(restored)
 }
 
-fn may_list_any(store: &Store, save: u64, contents: &HashSet<Content>) -> bool {
-    let mut is_listed = false;
-    let read = list::read(store, save, |content| {
-        is_listed |= contents.contains(&content);
-        Ok(())
-    });
-    is_listed || read.is_err()
+/// A point-in-time restore also has the files that were uploaded after its base backup.
+fn is_uploaded_in(sets: &[Arc<SegmentSet>], media: MediaId) -> anyhow::Result<bool> {
+    Ok(matches!(find_row(sets, &Key::Media(media))?, Some(Row::Media(row)) if row.is_uploaded))
 }
 
 fn copy_to_draft(mut file: StoredFile, dir: &Path) -> anyhow::Result<Draft> {

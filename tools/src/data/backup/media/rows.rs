@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use logstore::SegmentSet;
-use logstore::id::{ConversationId, MediaId, NodeId, SegmentOrdinal, SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
 use logstore::segment::{PageEnd, PageRequest, SealedBody, SealedRecord};
 use sequencer::state::{Key, MediaRow};
 use sequencer::store::Row;
 
 use super::content::Content;
-use crate::data::jsonl::scan_state_table;
+use crate::data::jsonl::{find_row, scan_state_table};
 
 /// Visits the files that were uploaded to a node's directory. `erased` gives the time of each user's latest erasure.
 pub(super) fn visit_files<E: From<anyhow::Error>>(
@@ -63,15 +63,10 @@ fn survives_erasure(
 
 /// Reads a page of the older messages that refer to a file.
 fn paged_messages(sets: &[Arc<SegmentSet>], media: MediaId, page: u32) -> anyhow::Result<Vec<(ConversationId, SeqId)>> {
-    let key = Key::MediaPage(media, page);
-    for set in sets {
-        if let Some(value) = set.delta_get(&key.encode(), SegmentOrdinal(0))?.flatten()
-            && let Ok(Row::MediaPage(page)) = Row::decode(&key, &value)
-        {
-            return Ok(page.messages);
-        }
+    match find_row(sets, &Key::MediaPage(media, page))? {
+        Some(Row::MediaPage(page)) => Ok(page.messages),
+        _ => anyhow::bail!("cannot read page {page} of the messages that refer to media file {media}"),
     }
-    anyhow::bail!("cannot read page {page} of the messages that refer to media file {media}")
 }
 
 fn find_record(
