@@ -171,12 +171,8 @@ fn an_export_reports_which_data_it_omits() {
     let set = ["webhook", "set", "audit", &url, "--secret-stdin", "--data-dir", data];
     env.run_with_input(&set, with_bom_and_crlf(&format!("whsec_{}\n", "A".repeat(32))).as_bytes()).done();
     env.sign_in("alice");
-    env.run(&["send", "--to", "bob", "--file", out]).done();
     env.run(&["call", "device.register", r#"{"device": "phone", "provider": "log", "token": "t"}"#]).done();
-    assert_output_contains(
-        &export(),
-        &["webhooks (1)", "audit", "uploaded files (1)", "sessions (", "push tokens (1)"],
-    );
+    assert_output_contains(&export(), &["webhooks (1)", "audit", "sessions (", "push tokens (1)"]);
 }
 
 #[test]

@@ -21,6 +21,7 @@ mod conversation_settings;
 mod diagnostics;
 mod environment;
 mod export;
+mod export_media;
 mod external_login;
 mod extra_and_pins;
 mod input_encodings;

@@ -241,8 +241,8 @@ impl Scenario {
     }
 
     /// Asserts that the test's texts remain in exactly the locations listed in `left`. It checks the data files, the
-    /// API and an export. A replaced draft is expected only in the data files, and an upload's file name is not
-    /// expected in the export.
+    /// API and an export. A replaced draft is expected only in the data files, and the name of an upload that was
+    /// never sent is not expected in the export.
     fn assert_remaining_locations(&self, env: &TestNode, left: &[&[&'static str]]) {
         let mut left: BTreeSet<_> = left.concat().into_iter().collect();
         assert_eq!(self.locations_found_in_files(&env.data()), left, "in files");

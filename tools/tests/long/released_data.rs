@@ -313,8 +313,8 @@ fn a_node_of_level_11_holds_a_bots_reported_messages_until_its_owner_is_erased()
     }
 }
 
-/// Operations whose results do not survive an export, because exports hold no sessions, push tokens, media or webhooks.
-/// Nor do they hold the requests that changed nothing.
+/// Operations whose results do not survive an export, because exports hold no sessions, push tokens or webhooks, and
+/// those before 0.5.0 no media. Nor do they hold the requests that changed nothing.
 const OPERATIONS_ON_UNEXPORTED_DATA: [&str; 5] =
     ["account.sessions", "device.list", "media.get", "bot.list", "group.add"];
 
@@ -337,7 +337,7 @@ fn assert_node_fixture_opens(fixture: &Path) {
     env.start();
     assert_exports(&env, &fixture.join("data.jsonl"));
     assert_recorded_responses(&env, fixture, WRITE_ROUNDS_TOTAL, &[]);
-    assert_attachments(&env, fixture);
+    assert_attachments(&env, fixture, WRITE_ROUNDS_TOTAL);
     env.stop();
     env.admin(&["log", "verify", "--deep"]);
 }
@@ -420,8 +420,13 @@ pub fn expect_slots_of(table: &ShardTable, fixture: &Path) {
 fn assert_fixture_exports_can_be_imported(fixture: &Path) {
     for export in ["saved.jsonl", "native"] {
         let mut env = unstarted_node();
-        env.admin(&["import", fixture.join(export).to_str().unwrap(), "--dev", "--shards", "2"]);
+        let input = fixture.join(export);
+        let allowance = if input.is_dir() { allowance_for(&input) } else { &[] };
+        env.admin(&[&["import", input.to_str().unwrap(), "--dev", "--shards", "2"], allowance].concat());
         env.start();
+        if input.join("media").exists() {
+            assert_attachments(&env, fixture, WRITE_ROUNDS_IN_BACKUPS);
+        }
         assert_exports(&env, &fixture.join("saved.jsonl"));
         assert_recorded_responses(&env, fixture, WRITE_ROUNDS_IN_BACKUPS, &OPERATIONS_ON_UNEXPORTED_DATA);
     }
@@ -449,19 +454,24 @@ fn json_lines(text: &str) -> Vec<Value> {
 
 /// Compares the node's export with `expected` line by line, ignoring each account's `person` field and the checksum
 /// that covers it. That field holds log positions, which an import resets, and the stage of a deletion, which advances
-/// with time. `assert_recorded_responses` checks its content instead.
+/// with time. `assert_recorded_responses` checks its content instead. Exports of releases before 0.5.0 have no lines
+/// for files.
 pub fn assert_exports(env: &TestNode, expected: &Path) {
+    let expected = std::fs::read_to_string(expected).unwrap();
+    let has_files = expected.contains(r#"{"file":"#);
     let comparable = |text: String| {
         let mut lines = json_lines(&text);
-        for (kind, field) in [("account", "person"), ("end", "blake3")] {
+        lines.retain(|line| has_files || line.get("file").is_none());
+        for (kind, field) in [("account", "person"), ("end", "blake3"), ("end", "lines")] {
             let objects = lines.iter_mut().filter_map(|line| line.get_mut(kind)?.as_object_mut());
             objects.for_each(|object| drop(object.remove(field)));
         }
         lines.iter_mut().filter_map(|line| line.get_mut("record")).for_each(remove_quoted_text);
         lines
     };
-    let exported = comparable(String::from_utf8(env.export("again.jsonl")).unwrap());
-    let expected = comparable(std::fs::read_to_string(expected).unwrap());
+    let out = env.path("again.jsonl");
+    env.admin(&["export", "--format", "jsonl", "--no-media", "--out", out.to_str().unwrap()]);
+    let (exported, expected) = (comparable(std::fs::read_to_string(out).unwrap()), comparable(expected));
     exported.iter().zip(&expected).for_each(|(now, released)| assert_eq!(now, released));
     assert_eq!(exported.len(), expected.len());
 }
@@ -543,12 +553,12 @@ fn contains(now: &Value, released: &Value) -> bool {
     }
 }
 
-fn assert_attachments(env: &TestNode, fixture: &Path) {
+fn assert_attachments(env: &TestNode, fixture: &Path, rounds: u64) {
     let mut checks = json_lines(&std::fs::read_to_string(fixture.join("answers.jsonl")).unwrap());
-    checks.retain(|check| check["operation"] == "media.get");
+    checks.retain(|check| check["operation"] == "media.get" && check["round"].as_u64() <= Some(rounds));
     // From level 10, each round also has a file that ida has got by a plain import.
     let is_imported = |check: &Value| check["user"] == format!("ida{}", check["round"]);
-    assert_eq!(checks.iter().filter(|check| !is_imported(check)).count() as u64, WRITE_ROUNDS_TOTAL);
+    assert_eq!(checks.iter().filter(|check| !is_imported(check)).count() as u64, rounds);
     for check in checks {
         let media = check["request"]["media"].as_str().unwrap();
         let out = env.path(media);

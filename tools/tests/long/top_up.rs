@@ -489,8 +489,8 @@ fn a_live_import_of_an_export_keeps_contacts_and_reports_what_it_leaves_out() {
     alice.call("block.add", json!({"user": alice.id_of("carol")}));
     alice.run(&["send", "--to", "bob", "to be erased"]).done();
     first.export_of("some.jsonl", &[sent[0]["conversation"].as_str().unwrap().into()]);
-    let done = other.import(first.path("some.jsonl").to_str().unwrap(), &[]).done();
-    assert!(["attached files (1)", "friendships (1)"].iter().all(|part| done.stderr_text().contains(part)), "{done}");
+    let done = other.import(first.path("some.jsonl").to_str().unwrap(), &["--allow-missing-media"]).done();
+    assert!(["1 media files", "friendships (1)"].iter().all(|part| done.stderr_text().contains(part)), "{done}");
 
     let [moved_alice, moved_carol] = ["alice", "carol"].map(|name| User::new(&other, name));
     assert!(moved_alice.friends().is_empty());
@@ -507,7 +507,9 @@ fn a_live_import_of_an_export_keeps_contacts_and_reports_what_it_leaves_out() {
 
     first.admin(&["service-key", "create", "shop", "--scope", "users"]);
     first.save(&first.path("saves"));
-    let done = TestNode::production(1).import(first.path("saves").to_str().unwrap(), &["--dry-run"]).done();
+    let done = TestNode::production(1)
+        .import(first.path("saves").to_str().unwrap(), &["--dry-run", "--allow-missing-media"])
+        .done();
     for part in ["audit log entries (", "system logs (", "service keys (1)"] {
         assert!(done.stderr_text().contains(part), "{done}");
     }

@@ -143,7 +143,7 @@ pub fn save(
     })?;
     media::remove_list(store, number)?;
     let media = match options.has_media {
-        true => media::fetch(store, &save, admin, globals, options.verify, &mut fetched)?,
+        true => media::fetch(store, &save, admin, globals, options, &mut fetched)?,
         false => MediaStats::default(),
     };
     lock.require_held()?;

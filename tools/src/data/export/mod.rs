@@ -24,7 +24,9 @@ use crate::common::connect::connect_options;
 use crate::common::exit::{Failure, Outcome};
 use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
+use crate::data::backup::media::{ExportFolder, MissingMedia, contents_of};
 use crate::data::backup::{self, store::Store};
+use crate::data::jsonl::file::FileLine;
 use crate::data::jsonl::{self, ExportScope, ExportTotals};
 
 mod remote;
@@ -58,7 +60,8 @@ Examples:
 
 The node keeps serving. The export is one consistent snapshot of all shards. The same content gives the same
 JSON lines on any cluster. An export contains password hashes, so protect it like the data directory.
-JSON lines leave out webhooks, sessions, push tokens and uploads; the command warns if there are any.")]
+The attachments and avatars of JSON lines go into the folder PATH.files. If any cannot be kept, the exit code
+is 5. JSON lines leave out webhooks, sessions and push tokens; the command warns if there are any.")]
 pub struct Args {
     /// Export format
     #[arg(long, value_enum)]
@@ -72,6 +75,11 @@ pub struct Args {
     /// With --format native, make hard links if PATH and --data-dir share a file system
     #[arg(long, requires = "data_dir")]
     link: bool,
+    /// Leave out the bytes of attachments and avatars
+    #[arg(long)]
+    no_media: bool,
+    #[command(flatten)]
+    missing: MissingMedia,
     /// Maximum time to wait for the node to write the snapshot to segment files
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = crate::common::args::duration)]
     timeout: Duration,
@@ -142,8 +150,14 @@ fn export_native(args: Args, globals: &GlobalOptions) -> Outcome {
     let link = args.admin.data_dir.clone().filter(|_| args.link);
     let store = Store::at(&args.out);
     let (purpose, verify) = (backup::Purpose::Export, backup::VERIFY_BYTES);
-    let options = backup::SaveOptions { link, purpose, has_media: true, verify, limit: args.timeout };
-    Printer::new(globals).one(&backup::save(&store, &args.admin, &options, globals)?)
+    let options = backup::SaveOptions { link, purpose, has_media: !args.no_media, verify, limit: args.timeout };
+    let saved = backup::save(&store, &args.admin, &options, globals)?;
+    Printer::new(globals).one(&saved)?;
+    args.missing.report(describe_missing(saved.missing_media_files()))
+}
+
+fn describe_missing(files: u64) -> Option<String> {
+    (files > 0).then(|| format!("the export is written, but lacks {files} media files"))
 }
 
 fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
@@ -155,7 +169,9 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
     let options = SnapshotOptions { every_shard: false, limit: args.timeout, can_restart: args.out != Path::new("-") };
     let (written, cut) = read_snapshot(&args.admin, globals, options, |remote, sets| {
         let written = write_jsonl_file(&args.out, sets, &selection)?;
-        jsonl::warn_about_left_out(sets, &selection)?;
+        if matches!(selection, ExportScope::All) {
+            jsonl::warn_about_left_out(sets)?;
+        }
         let position = |at: &gateway::client::ExportShard| ShardSnapshotPosition {
             shard: at.shard.0,
             upto_index: at.upto.0,
@@ -163,7 +179,8 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
         };
         Ok((written, remote.exported().shards.iter().map(position).collect()))
     })?;
-    let ExportTotals { end, bytes } = written;
+    let ExportTotals { end, bytes, files } = written;
+    let problem = write_files(&args, &files, globals)?;
     let summary = ExportSummary {
         path: args.out.display().to_string(),
         accounts: end.accounts,
@@ -176,9 +193,23 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
     };
     if args.out == Path::new("-") {
         eprintln!("{} conversations, {} records, {} bytes", summary.conversations, summary.records, summary.bytes);
-        return Ok(());
+    } else {
+        printer.one(&summary)?;
     }
-    printer.one(&summary)
+    args.missing.report(problem)
+}
+
+/// Puts the bytes of the export's files into its folder. Returns the problem if some are missing.
+fn write_files(args: &Args, files: &[FileLine], globals: &GlobalOptions) -> Result<Option<String>, Failure> {
+    let files = contents_of(if args.no_media { &[] } else { files });
+    if args.out == Path::new("-") {
+        let problem = describe_missing(files.len() as u64);
+        return Ok(problem.map(|problem| format!("{problem}, because standard output cannot hold them")));
+    }
+    let folder = ExportFolder::beside(&args.out);
+    let missing = folder.fetch(&files, &args.admin, globals)?;
+    folder.keep_only(&files)?;
+    Ok(describe_missing(missing))
 }
 
 /// Creates an async runtime for the tasks of the connection to the node. They run apart from the thread that reads the

@@ -20,6 +20,7 @@ use sequencer::state::{
 };
 use sequencer::store::Row;
 
+use super::files::FileRows;
 use super::left_out::drop_friendship;
 use super::threads::ThreadPages;
 use crate::data::jsonl::line::Line;
@@ -32,11 +33,13 @@ use crate::data::jsonl::verify::VerifiedExportSummary;
 /// For each user, the time up to which their messages were erased.
 pub type Erased = BTreeMap<UserId, TimeMs>;
 
-/// Adds the records to `content`, without the bodies of erased messages. Returns their threads.
+/// Adds the records to `content`, without the bodies of erased messages. Lists them in `files`, and returns their
+/// threads.
 pub fn records(
     input: impl BufRead,
     verified: &VerifiedExportSummary,
     erased: &Erased,
+    files: &mut FileRows,
     content: &mut Content<'_>,
 ) -> anyhow::Result<ThreadPages> {
     let (mut lines, mut threads) = (Lines::new(input), ThreadPages::default());
@@ -48,6 +51,7 @@ pub fn records(
                 if verified.thread_roots.contains_key(&sealed.conversation) {
                     threads.add(&sealed);
                 }
+                files.add(&sealed);
                 content.item(Item::Record(sealed))?;
             }
             Line::Trimmed(range) => content.item(Item::Trimmed(range.sealed(CONTENT_INDEX)))?,
@@ -85,15 +89,16 @@ pub fn report_without_erased(line: ReportLine, erased: &Erased) -> Result<Report
 /// One pass over the import's input, called for each line. It adds the rows of one table.
 type TablePass = fn(&mut StateRowBuilder<'_, '_, '_>, Line) -> anyhow::Result<()>;
 
-/// Adds the input's state rows and its threads to `content` in key order.
+/// Adds the input's state rows, threads and files to `content` in key order.
 pub fn rows(
     input: &mut File,
     verified: &VerifiedExportSummary,
     erased: &Erased,
     threads: ThreadPages,
+    files: &FileRows,
     content: &mut Content<'_>,
 ) -> anyhow::Result<()> {
-    let passes: [TablePass; 13] = [
+    let passes: [TablePass; 8] = [
         |rows, line| rows.add_conversation_row(line),
         |rows, line| rows.add_member_row(line),
         |rows, line| rows.add_account_row(line),
@@ -102,12 +107,17 @@ pub fn rows(
         |rows, line| rows.add_service_keys(line),
         |rows, line| rows.add_edits_and_reactions(line),
         |rows, line| rows.add_reacting_user(line),
+    ];
+    run_passes(&passes, input, verified, erased, content)?;
+    files.write_rows(content)?;
+    let passes: [TablePass; 3] = [
         |rows, line| rows.add_lifetimes_row(line),
         |rows, line| rows.add_ban_row(line),
         |rows, line| rows.add_paged_seqs(line),
-        |rows, line| rows.add_report(line),
-        |rows, line| rows.add_external_id_row(line),
     ];
+    run_passes(&passes, input, verified, erased, content)?;
+    files.write_pages(content)?;
+    let passes: [TablePass; 2] = [|rows, line| rows.add_report(line), |rows, line| rows.add_external_id_row(line)];
     run_passes(&passes, input, verified, erased, content)?;
     threads.write(content)?;
     if verified.inventory.identities + verified.inventory.encrypted_conversations == 0 {

@@ -15,8 +15,10 @@ pub fn warn(what: &str, count: usize, consequence: &str) {
 /// Reports what the export refers to but does not hold.
 pub fn warn_about_missing_parts(verified: &VerifiedExportSummary) {
     let inventory = &verified.inventory;
-    warn("attached files", inventory.attachments, "their messages are kept, but the files cannot be downloaded");
-    warn("uploaded avatars", inventory.avatars, "they must be set again");
+    if verified.files.is_empty() {
+        let consequence = "the input does not describe them, so they cannot be downloaded";
+        warn("attached files and uploaded avatars", inventory.attachments + inventory.avatars, consequence);
+    }
     let absent = inventory.friendships_by_peer.iter().filter(|(peer, _)| !verified.accounts.contains(&peer.0));
     warn("friendships", absent.map(|(_, count)| count).sum(), "the other user is not in the input");
 }

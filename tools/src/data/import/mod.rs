@@ -10,7 +10,7 @@
 //!
 //! - Nothing is created until the whole input is verified.
 //! - After an interrupted import, no node starts on the directory, and the next import clears it.
-//! - Memory use depends on the number of accounts, conversations and replies in threads, not of other records.
+//! - Memory use depends on the number of accounts, conversations, attachments and replies in threads, not of other records.
 
 use std::fs::File;
 use std::io::{self, BufReader, Seek};
@@ -35,9 +35,11 @@ use crate::common::output::{GlobalOptions, Printer, Row};
 use crate::common::progress::Progress;
 use crate::data::backup::catalog::Catalog;
 use crate::data::backup::erased::KnownErasures;
+use crate::data::backup::media::{ExportFolder, MissingMedia};
 use crate::data::backup::store::Store;
 use crate::data::jsonl::verify::VerifiedExportSummary;
 
+mod files;
 mod fill;
 mod left_out;
 mod live;
@@ -71,8 +73,8 @@ docs/format/plain.md. The data directory may be new or a stopped node's. Run the
 to apply what is new or has changed.
 
 For an export, the data directory must be empty or absent; one left by an interrupted import is started over.
-Sessions and keys are not exported, so users must sign in again. With --live, a conversation stays invisible
-until it is complete. Run an interrupted import again to resume it.")]
+Sessions and keys are not exported, so users must sign in again. With --live, attachments and avatars cannot be
+kept, and a conversation stays invisible until it is complete. Run an interrupted import again to resume it.")]
 pub struct Args {
     /// Output of `skein export`: JSON lines, plain or gzip (`-` for standard input), or a backup directory
     ///
@@ -109,6 +111,8 @@ pub struct Args {
     /// Only verify the input; with --live, also report what would be done
     #[arg(long)]
     dry_run: bool,
+    #[command(flatten)]
+    missing: MissingMedia,
     #[command(flatten)]
     plain: plain::PlainArgs,
 }
@@ -155,7 +159,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
 }
 
 fn import_plain(args: Args, globals: &GlobalOptions) -> Outcome {
-    let Args { path, from, data_dir, live, abort, admin_key, shards, dev, erasures, dry_run, plain } = args;
+    let Args { path, from, data_dir, live, abort, admin_key, shards, dev, erasures, dry_run, missing: _, plain } = args;
     if abort || erasures.is_some() {
         return Err(Failure::Usage("--abort and --erasures cannot be used with --from plain or slack".into()));
     }
@@ -174,9 +178,11 @@ fn import_plain(args: Args, globals: &GlobalOptions) -> Outcome {
     plain::run(source, plain, &config, destination, globals)
 }
 
-fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
+fn import_export(mut args: Args, globals: &GlobalOptions) -> Outcome {
+    let bytes = store_of_files(&args.path, args.plain.files.take());
     if args.plain != plain::PlainArgs::default() {
-        let options = "several files, --files, --dialect, --numeric-times, --skip-invalid, --match-existing, --source and --config";
+        let options =
+            "several files, --dialect, --numeric-times, --skip-invalid, --match-existing, --source and --config";
         return Err(Failure::Usage(format!("{options} need --from plain")));
     }
     if args.data_dir.is_none() && args.admin_key.is_none() {
@@ -188,6 +194,7 @@ fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
     let erased = collect_erasures(&args)?;
     if !args.abort {
         left_out::warn_about_missing_parts(&verified);
+        args.missing.report(describe_missing_files(&verified, bytes.as_ref(), args.live)?)?;
     }
     if args.live {
         let admin = AdminArgs { data_dir: args.data_dir, admin_key: args.admin_key };
@@ -201,7 +208,10 @@ fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
     let shards = args.shards.unwrap_or_else(|| Config::default().shards_for_new_cluster(1));
     let history = match args.dry_run {
         true => String::new(),
-        false => create_data_dir(&data_dir, args.dev, shards, &mut input, &verified, &erased).with_context(|| name)?,
+        false => {
+            let export = Export { input: &mut input, verified: &verified, erased: &erased, bytes: bytes.as_ref() };
+            create_data_dir(&data_dir, args.dev, shards, export).with_context(|| name)?
+        }
     };
     let VerifiedExportSummary { end, .. } = verified;
     printer.one(&ImportSummary {
@@ -213,6 +223,30 @@ fn import_export(args: Args, globals: &GlobalOptions) -> Outcome {
         members: end.members,
         records: end.records,
     })
+}
+
+/// Returns where the bytes of an export's files are. Standard input has no folder beside it.
+fn store_of_files(export: &Path, given: Option<PathBuf>) -> Option<Store> {
+    match given {
+        Some(dir) => Some(Store::at(&dir)),
+        None if export.is_dir() => Some(Store::at(export)),
+        None => (export != Path::new("-")).then(|| ExportFolder::beside(export).0),
+    }
+}
+
+/// Describes the files that the import would lose, if there are any.
+fn describe_missing_files(
+    verified: &VerifiedExportSummary,
+    bytes: Option<&Store>,
+    is_live: bool,
+) -> anyhow::Result<Option<String>> {
+    let missing = files::count_missing(&verified.files, bytes.filter(|_| !is_live))?;
+    let why = match bytes {
+        _ if is_live => "only an import into a new data directory keeps them".to_owned(),
+        Some(store) => format!("they are missing or damaged in {store}"),
+        None => "--files does not name their folder".to_owned(),
+    };
+    Ok((missing > 0).then(|| format!("{missing} media files cannot be imported, because {why}")))
 }
 
 /// Collects the erasures recorded in backups.
@@ -228,14 +262,21 @@ fn collect_erasures(args: &Args) -> anyhow::Result<fill::Erased> {
     Ok(erased)
 }
 
+/// A verified export.
+struct Export<'a> {
+    input: &'a mut File,
+    verified: &'a VerifiedExportSummary,
+    erased: &'a fill::Erased,
+    /// The bytes of its files.
+    bytes: Option<&'a Store>,
+}
+
 /// Creates the data directory and returns its history id.
 fn create_data_dir(
     data_dir: &Path,
     dev: bool,
     shards: u16,
-    input: &mut File,
-    verified: &VerifiedExportSummary,
-    erased: &fill::Erased,
+    Export { input, verified, erased, bytes }: Export<'_>,
 ) -> Result<String, anyhow::Error> {
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let owner = owner_of_this_process(([127, 0, 0, 1], 0).into(), &now);
@@ -254,12 +295,16 @@ fn create_data_dir(
         last_user: verified.last_user,
     };
     let progress = Progress::begin("imported", input.metadata()?.len());
+    let mut files = files::FileRows::new(&verified.files, erased, node)?;
     let planted = founding::found(&disk, &new, |content| -> anyhow::Result<()> {
         input.rewind()?;
-        let threads = fill::records(progress_reader(input, &progress), verified, erased, content)?;
+        let threads = fill::records(progress_reader(input, &progress), verified, erased, &mut files, content)?;
         erased.iter().for_each(|(user, asked)| content.note_erased(*user, *asked));
-        fill::rows(input, verified, erased, threads, content)
+        fill::rows(input, verified, erased, threads, &files, content)
     })?;
+    if let Some(bytes) = bytes {
+        files.copy_bytes(bytes, &dir.path().join("media"))?;
+    }
     create_journal(&disk, node, &planted)?;
     let identity = gateway::data_dir::Identity {
         node,

@@ -68,7 +68,7 @@ fn convert_backup_to_jsonl(path: &Path) -> Result<File, Failure> {
     catalog.warn_about_other_clusters(save);
     let sets = store.sets(save)?;
     jsonl::write(&sets, &ExportScope::All, &mut BufWriter::new(&mut file), &mut || ())?;
-    jsonl::warn_about_left_out(&sets, &ExportScope::All)?;
+    jsonl::warn_about_left_out(&sets)?;
     file.rewind()?;
     Ok(file)
 }

@@ -11,30 +11,26 @@ use logstore::id::{ConversationId, MediaId, UserId};
 use sequencer::state::{AuditLog, Key, PushTokensRow};
 use sequencer::store::Row;
 
-use super::write::{ExportScope, scan_state_table};
+use super::write::scan_state_table;
 
-/// Prints a warning for each kind of data that the export leaves out. An export of selected conversations warns only
-/// about uploaded files, which its messages may refer to. The other kinds matter only when moving a whole cluster.
-pub fn warn_about_left_out(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::Result<()> {
-    let mut kinds =
-        vec![("uploaded files", count_uploads(sets)?, "they cannot be downloaded after an import".to_owned())];
-    if matches!(selection, ExportScope::All) {
-        let (webhooks, bots) = (metadata_names(sets, "webhook/")?, metadata_names(sets, "bot/")?);
-        let settings = metadata_names(sets, "setting/")?;
-        kinds.extend([
-            (
-                "cluster settings",
-                settings.len(),
-                format!("set them again with `skein cluster set`: {}", settings.join(", ")),
-            ),
-            ("webhooks", webhooks.len(), format!("set them again with `skein webhook`: {}", webhooks.join(", "))),
-            ("bots' webhooks", bots.len(), format!("their owners must set them again; bot ids: {}", bots.join(", "))),
-            ("audit log entries", count_audit_entries(sets)?, "save them with `skein audit`".to_owned()),
-            ("the list of erased users", count_erased(sets)?, "erase them again after any later import".to_owned()),
-            ("sessions", count_sessions(sets)?, "users must sign in again".to_owned()),
-            ("push tokens", count_push_tokens(sets)?, "devices must register again".to_owned()),
-        ]);
-    }
+/// Prints a warning for each kind of data that a complete export leaves out.
+pub fn warn_about_left_out(sets: &[Arc<SegmentSet>]) -> anyhow::Result<()> {
+    let (webhooks, bots) = (metadata_names(sets, "webhook/")?, metadata_names(sets, "bot/")?);
+    let settings = metadata_names(sets, "setting/")?;
+    let kinds = [
+        (
+            "cluster settings",
+            settings.len(),
+            format!("set them again with `skein cluster set`: {}", settings.join(", ")),
+        ),
+        ("webhooks", webhooks.len(), format!("set them again with `skein webhook`: {}", webhooks.join(", "))),
+        ("bots' webhooks", bots.len(), format!("their owners must set them again; bot ids: {}", bots.join(", "))),
+        ("files that only reports keep", count_reported_files(sets)?, "resolve those reports first".to_owned()),
+        ("audit log entries", count_audit_entries(sets)?, "save them with `skein audit`".to_owned()),
+        ("the list of erased users", count_erased(sets)?, "erase them again after any later import".to_owned()),
+        ("sessions", count_sessions(sets)?, "users must sign in again".to_owned()),
+        ("push tokens", count_push_tokens(sets)?, "devices must register again".to_owned()),
+    ];
     for (kind, count, consequence) in kinds.into_iter().filter(|(_, count, _)| *count > 0) {
         eprintln!("skein: warning: the JSON Lines format omits {kind} ({count}): {consequence}");
     }
@@ -54,9 +50,9 @@ fn metadata_names(sets: &[Arc<SegmentSet>], prefix: &str) -> anyhow::Result<Vec<
     Ok(names.into_iter().collect())
 }
 
-fn count_uploads(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {
+fn count_reported_files(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {
     sum_over_table(sets, &Key::Media(MediaId(0)), |_, row| match row {
-        Row::Media(media) => usize::from(media.is_uploaded && media.owner != UserId(0)),
+        Row::Media(media) => usize::from(media.is_kept_only_by_reports()),
         _ => 0,
     })
 }

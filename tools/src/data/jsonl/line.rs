@@ -10,6 +10,7 @@ use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
+use super::file::FileLine;
 use super::keys::KeyItemLine;
 use super::member::Member;
 use super::paged::PagedLine;
@@ -53,6 +54,8 @@ pub enum Line {
     Record(Record),
     /// An export line for a range of records that were trimmed (removed from the start of their conversation).
     Trimmed(Trimmed),
+    /// An uploaded file. These lines follow the records.
+    File(FileLine),
     /// The last line.
     End(End),
 }
@@ -114,7 +117,7 @@ impl End {
             Line::Conversation(_) => self.conversations += 1,
             Line::Member(_) => self.members += 1,
             Line::Record(_) => self.records += 1,
-            Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::End(_) => {}
+            Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::File(_) | Line::End(_) => {}
             Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Paged(_) | Line::Key(_) | Line::Report(_) => {}
         }
     }

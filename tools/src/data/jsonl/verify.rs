@@ -2,7 +2,7 @@
 //!
 //! Invariants: an input that passes the check can be imported. For any other input, the first bad line is reported. The
 //! check uses about 60 bytes of memory per account and per conversation, far less than a node needs to serve them, and
-//! 200 per external id. It also holds the messages with reactions of one conversation at a time.
+//! 200 per external id and per file. It also holds the messages with reactions of one conversation at a time.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -20,6 +20,7 @@ use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::{Conversation, Keep};
+use super::file::FileLine;
 use super::inventory::Inventory;
 use super::keys::KeyItemLine;
 use super::line::{End, FORMAT, Line};
@@ -57,6 +58,8 @@ pub struct VerifiedExportSummary {
     pub has_foreign_hashes: bool,
     /// The ids of all accounts.
     pub accounts: HashSet<u64>,
+    /// The uploaded files, by id.
+    pub files: Vec<FileLine>,
     /// The things that an import may have to leave out.
     pub inventory: Inventory,
 }
@@ -70,7 +73,8 @@ pub fn verify(input: impl BufRead, step: &mut dyn FnMut()) -> Result<VerifiedExp
         if let Line::End(end) = line {
             return verifier.verify_end_line(lines, end);
         }
-        if matches!(line, Line::Record(_) | Line::Trimmed(_)) && verifier.part < ExportSection::Records {
+        if matches!(line, Line::Record(_) | Line::Trimmed(_) | Line::File(_)) && verifier.part < ExportSection::Records
+        {
             (verifier.records_at, verifier.head_hash) = (Some(lines.offset()), Some(lines.hash_of_previous_lines()));
         }
         verifier.verify_line(&line).map_err(|what| lines.bad(what))?;
@@ -92,6 +96,7 @@ enum ExportSection {
     Reports,
     Conversations,
     Records,
+    Files,
 }
 
 /// The fields of a conversation's line that later member and record lines are checked against.
@@ -145,6 +150,7 @@ struct Verifier {
     current: Option<CurrentConversation>,
     time_ms: u64,
     last_record: u64,
+    files: Vec<FileLine>,
 }
 
 type CheckResult = Result<(), String>;
@@ -180,6 +186,7 @@ impl Verifier {
             | Line::Paged(_)
             | Line::Key(_) => ExportSection::Conversations,
             Line::Record(_) | Line::Trimmed(_) => ExportSection::Records,
+            Line::File(_) => ExportSection::Files,
             Line::End(_) => return Ok(()),
         };
         if (self.part == ExportSection::Nothing) != (part == ExportSection::Header) {
@@ -213,8 +220,17 @@ impl Verifier {
             Line::Key(item) => self.verify_key_item(item),
             Line::Record(record) => self.verify_record(record),
             Line::Trimmed(range) => self.verify_trimmed_range(range),
+            Line::File(file) => self.verify_file(file),
             Line::End(_) => Ok(()),
         }
+    }
+
+    fn verify_file(&mut self, file: &FileLine) -> CheckResult {
+        let follows = self.files.last().is_none_or(|last| last.media < file.media);
+        check_condition(follows, || format!("file {} is out of order", file.media))?;
+        check_condition(file.about().is_some(), || format!("file {} is not valid", file.media))?;
+        self.files.push(file.clone());
+        Ok(())
     }
 
     fn verify_account(&mut self, account: &Account) -> CheckResult {
@@ -591,12 +607,13 @@ impl Verifier {
             head_hash,
             time: TimeMs(self.time_ms),
             last_record: ServerMsgId(self.last_record),
-            last_user: UserId(self.last_account),
+            last_user: UserId(self.files.iter().map(|file| file.owner.0).fold(self.last_account, u64::max)),
             members: groups.map(|(id, head)| (id, head.members)).collect(),
             thread_roots: self.thread_roots,
             external_id_keys: self.external_id_keys,
             has_foreign_hashes: self.has_foreign_hashes,
             accounts: self.accounts,
+            files: self.files,
             inventory: self.inventory,
         })
     }

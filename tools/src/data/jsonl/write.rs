@@ -1,18 +1,18 @@
 //! Generates the lines of an export from the segment files of a snapshot.
 //!
 //! ```text
-//! export | accounts by id | names | relations | reports | conversations by id, each with its members by id and what became of its messages | records | end
+//! export | accounts by id | names | relations | reports | conversations by id, each with its members by id and what became of its messages | records | files | end
 //! ```
 //!
 //! Invariants: each section of the export takes one pass over the sorted rows or records of all shards, so memory use
-//! is bounded however large the data is. Cross-shard operations that were unfinished when the snapshot was taken are
+//! does not grow with the number of records, only with that of files. Cross-shard operations that were unfinished when the snapshot was taken are
 //! left out, so that they can be requested again.
 
 use std::io::{self, Write};
 use std::sync::Arc;
 
 use hashbrown::{HashMap, HashSet};
-use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
+use logstore::id::{ConversationId, LogIndex, MediaId, SegmentOrdinal, SeqId, UserId};
 use logstore::segment::Item;
 use logstore::{SegmentSet, items_of, rows_of};
 use sequencer::state::{BanRow, Encryption, ExternalIdRow, Key, KeyLogRow, PagedSeqs, ReportKey, ReportRow, SeqPage};
@@ -22,6 +22,7 @@ use super::account::{Account, Name, PENDING_ACCOUNT_PREFIX, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
+use super::file::{FileLine, UsedFiles};
 use super::keys::{AccountKeys, KeyItemLine};
 use super::line::{End, FORMAT, Header, Line};
 use super::member::Member;
@@ -45,6 +46,8 @@ pub struct ExportTotals {
     pub end: End,
     /// The total size in bytes of all lines of the export.
     pub bytes: u64,
+    /// The files whose bytes belong to the export.
+    pub files: Vec<FileLine>,
 }
 
 /// Writes all lines of an export and returns the totals. Calls the progress callback `step` once per line.
@@ -63,6 +66,7 @@ pub fn write(
         users,
         removed,
         hidden: HashSet::new(),
+        used_files: UsedFiles::default(),
         lines: HashingLineWriter::new(out),
         step,
     };
@@ -77,7 +81,8 @@ pub fn write(
     }
     writer.write_conversations()?;
     writer.write_records()?;
-    writer.lines.finish()
+    let files = writer.write_files()?;
+    Ok(ExportTotals { files, ..writer.lines.finish()? })
 }
 
 /// Returns the users of the conversations selected for export, or `None` if everything is being exported.
@@ -145,6 +150,7 @@ struct ExportWriter<'a, W> {
     removed: SnapshotRemovals,
     /// The conversations that users cannot see, such as those whose import is unfinished or was aborted.
     hidden: HashSet<ConversationId>,
+    used_files: UsedFiles,
     lines: HashingLineWriter<'a, W>,
     step: &'a mut dyn FnMut(),
 }
@@ -165,6 +171,7 @@ impl<W: Write> ExportWriter<'_, W> {
             {
                 let external_id = if has_external_ids { self.external_id_of(user)? } else { None };
                 let keys = if has_keys { self.keys_of(user)? } else { None };
+                self.used_files.note_avatar(ConversationId::system(user), &row.person().profile.avatar);
                 self.write_line(&Line::Account(Account::of(user, &row, external_id, keys)))?;
             }
         }
@@ -256,6 +263,7 @@ impl<W: Write> ExportWriter<'_, W> {
             }
             let Some(conversation) = conversation.filter(|_| self.is_conversation_selected(id)) else { continue };
             self.removed.note(id, row.upkeep.as_ref());
+            row.settings.iter().for_each(|settings| self.used_files.note_avatar(id, &settings.avatar));
             self.write_line(&Line::Conversation(conversation))?;
             let mut paged = HashMap::new();
             paged.extend(row.paged_recalls().map(|set| (SeqPage::RECALLS, set)));
@@ -327,10 +335,26 @@ impl<W: Write> ExportWriter<'_, W> {
         for item in MergedTrimmedRanges::new(seen) {
             let item = item?;
             if self.is_conversation_selected(item.conversation()) && !self.hidden.contains(&item.conversation()) {
+                if let Item::Record(record) = &item {
+                    self.used_files.note_record(record);
+                }
                 self.write_line(&Line::of_item(&item))?;
             }
         }
         Ok(())
+    }
+
+    fn write_files(&mut self) -> anyhow::Result<Vec<FileLine>> {
+        let mut files = Vec::new();
+        for row in scan_state_table(self.sets, &Key::Media(MediaId(0)))? {
+            if let (Key::Media(media), Row::Media(row)) = row?
+                && let Some(file) = self.used_files.line_of(media, &row)
+            {
+                self.write_line(&Line::File(file.clone()))?;
+                files.push(file);
+            }
+        }
+        Ok(files)
     }
 
     fn is_conversation_selected(&self, conversation: ConversationId) -> bool {

@@ -1,11 +1,12 @@
 //! A media file's content, identified by its hash, and verified whenever it is read or written.
 
 use std::fs::{self, File};
-use std::io::{self, BufReader, Write};
+use std::io::{self, BufReader, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use base16ct::lower::encode_string as hex;
+use logstore::id::MediaId;
 use logstore::io::private;
 use ring::digest::{self, SHA256};
 use sequencer::MediaAbout;
@@ -13,17 +14,17 @@ use sequencer::MediaAbout;
 use crate::data::backup::store::{Store, is_damage, sync_dir};
 
 pub(in crate::data::backup) const CONTENT_DIR: &str = "media";
-pub(super) const BUFFER_BYTES: usize = 256 << 10;
+const BUFFER_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(super) struct Content {
+pub struct Content {
     /// 64 hex digits.
     pub(super) sha256: String,
     pub(super) size: u64,
 }
 
 impl Content {
-    pub(super) fn of(about: &MediaAbout) -> Content {
+    pub fn of(about: &MediaAbout) -> Content {
         Content { sha256: hex(&about.hash), size: about.size }
     }
 
@@ -32,14 +33,14 @@ impl Content {
         format!("{CONTENT_DIR}/{}/{}", &self.sha256[..2], self.sha256)
     }
 
-    pub(super) fn matches(&self, file: impl io::Read) -> io::Result<bool> {
+    pub(super) fn matches(&self, file: impl Read) -> io::Result<bool> {
         let mut read = Hashing::new(io::sink());
         io::copy(&mut BufReader::with_capacity(BUFFER_BYTES, file), &mut read)?;
         Ok(read.content() == *self)
     }
 
     /// Whether the store has this content's size or, with `deep`, its bytes. `None` if it lacks the file.
-    pub(super) fn is_intact(&self, store: &Store, deep: bool) -> anyhow::Result<Option<bool>> {
+    pub fn is_intact(&self, store: &Store, deep: bool) -> anyhow::Result<Option<bool>> {
         let path = self.path();
         let is_intact =
             store.read(&path).and_then(|file| if deep { self.matches(file) } else { Ok(file.size()? == self.size) });
@@ -49,6 +50,22 @@ impl Content {
                 .map(Some)
                 .with_context(|| format!("cannot read {store}/{path}"))
                 .or_else(|error| if is_damage(&error) { Ok(Some(false)) } else { Err(error) }),
+        }
+    }
+
+    /// Copies the store's file into a node's media directory. Returns whether it was intact, or `None` if it is absent.
+    pub fn install(&self, store: &Store, media: MediaId, dir: &Path) -> anyhow::Result<Option<bool>> {
+        let cannot_copy = || format!("cannot copy {store}/{}", self.path());
+        let mut file = match store.read(&self.path()) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            opened => opened.with_context(cannot_copy)?,
+        };
+        let (mut draft, mut buffer) = (Draft::create(dir)?, vec![0; BUFFER_BYTES]);
+        loop {
+            match file.read(&mut buffer).with_context(cannot_copy)? {
+                0 => return draft.finish(self, &dir.join(gateway::media_file_path(media))).map(Some),
+                read => draft.append(&buffer[..read])?,
+            }
         }
     }
 

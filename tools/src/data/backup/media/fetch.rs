@@ -5,7 +5,6 @@
 
 use fanout::Code;
 use gateway::client::{Connection, Error};
-use gateway::config::Size;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto::{MediaPiece, ReadMedia, UploadBackupPart};
 use logstore::id::MediaId;
@@ -14,7 +13,7 @@ use tokio::runtime::Runtime;
 use super::MediaStats;
 use super::content::{CONTENT_DIR, Content, Draft};
 use super::list::ListWriter;
-use super::rows::visit_files;
+use super::rows::visit_uploads;
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, escape_controls};
@@ -25,18 +24,21 @@ use crate::data::backup::fetch::{FetchStats, warn_about_damage};
 use crate::data::backup::metadata::Save;
 use crate::data::backup::sample::Sample;
 use crate::data::backup::store::Store;
+use crate::data::backup::{Purpose, SaveOptions};
 
 /// The number of missing files that are named one by one.
 const WARNINGS_MAX: u64 = 10;
 
-enum Fetched {
+pub(super) const NOT_IN_DIRECTORY: &str = "it is in S3, or the server no longer has it";
+
+pub(super) enum Fetched {
     Stored { is_new: bool },
     NotInDirectory,
     Missing(String),
 }
 
 /// The node through which files are read.
-struct Source<'a> {
+pub(super) struct Source<'a> {
     admin: &'a AdminArgs,
     globals: &'a GlobalOptions,
     connection: Option<Connection>,
@@ -44,41 +46,38 @@ struct Source<'a> {
     runtime: Runtime,
 }
 
-/// Adds the media files of `save`, whose segments are in the store already, and their list. Reads about `verify` bytes of
-/// the files that the store has, and adds what that finds to `checked`.
+/// Adds the media files of `save`, whose segments are in the store already, and their list. Reads a sample of the
+/// files that the store has, and adds what that finds to `checked`.
 pub(in crate::data::backup) fn fetch(
     store: &Store,
     save: &Save,
     admin: &AdminArgs,
     globals: &GlobalOptions,
-    verify: Size,
+    options: &SaveOptions,
     checked: &mut FetchStats,
 ) -> Result<MediaStats, Failure> {
     let (sets, erased) = (store.sets(save)?, KnownErasures::of_backup(store, save)?.by_user());
+    // A backup leaves an S3 store to its own tools. An export stands alone.
+    let needs_all = options.purpose == Purpose::Export;
     let (mut count, mut bytes) = (0, 0);
-    visit_files(&sets, &erased, |_, content| {
+    visit_uploads(&sets, &erased, needs_all, |_, content| {
         (count, bytes) = (count + 1, bytes + content.size);
         anyhow::Ok(())
     })?;
     if count == 0 {
         return Ok(MediaStats::default());
     }
-    let mut source = Source {
-        admin,
-        globals,
-        connection: None,
-        direct: DirectUploads::default(),
-        runtime: crate::data::export::runtime()?,
-    };
+    let mut source = Source::new(admin, globals)?;
     let (mut list, mut stats) = (ListWriter::create(store, save.save)?, MediaStats::default());
-    let (progress, sample) = (Progress::begin("media files", count), Sample::new(save.save, bytes, verify));
-    visit_files::<Failure>(&sets, &erased, |media, content| {
+    let (progress, sample) = (Progress::begin("media files", count), Sample::new(save.save, bytes, options.verify));
+    visit_uploads::<Failure>(&sets, &erased, needs_all, |media, content| {
         let fetched = match can_reuse(store, &content, sample, checked)? {
             true => Fetched::Stored { is_new: false },
             false => source.fetch_file(store, media, &content)?,
         };
         match fetched {
             Fetched::Stored { is_new } => list.add(&content).map(|()| stats.add(&content, is_new))?,
+            Fetched::NotInDirectory if needs_all => count_missing(&mut stats, media, NOT_IN_DIRECTORY),
             Fetched::NotInDirectory => {}
             Fetched::Missing(why) => count_missing(&mut stats, media, &why),
         }
@@ -107,15 +106,20 @@ fn can_reuse(store: &Store, content: &Content, sample: Sample, checked: &mut Fet
     Ok(is_intact == Some(true))
 }
 
-fn count_missing(stats: &mut MediaStats, media: MediaId, why: &str) {
+pub(super) fn count_missing(stats: &mut MediaStats, media: MediaId, why: &str) {
     stats.missing_media_files += 1;
     if stats.missing_media_files <= WARNINGS_MAX {
-        eprintln!("skein: warning: the backup lacks media file {:016x}: {}", media.0, escape_controls(why));
+        eprintln!("skein: warning: cannot fetch media file {:016x}: {}", media.0, escape_controls(why));
     }
 }
 
-impl Source<'_> {
-    fn fetch_file(&mut self, store: &Store, media: MediaId, content: &Content) -> Result<Fetched, Failure> {
+impl<'a> Source<'a> {
+    pub(super) fn new(admin: &'a AdminArgs, globals: &'a GlobalOptions) -> Result<Source<'a>, Failure> {
+        let runtime = crate::data::export::runtime()?;
+        Ok(Source { admin, globals, connection: None, direct: DirectUploads::default(), runtime })
+    }
+
+    pub(super) fn fetch_file(&mut self, store: &Store, media: MediaId, content: &Content) -> Result<Fetched, Failure> {
         if self.send_directly(store, media, content)? {
             return Ok(Fetched::Stored { is_new: true });
         }

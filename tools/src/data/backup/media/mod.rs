@@ -13,22 +13,31 @@
 
 mod content;
 mod fetch;
+mod folder;
 mod list;
 mod restore;
 mod rows;
 
 use hashbrown::HashSet;
+use logstore::id::MediaId;
 
-use self::content::Content;
 use super::erased::KnownErasures;
 use super::metadata::Save;
 use super::store::{Store, is_damage};
 use crate::common::exit::{Failure, Outcome};
+use crate::data::jsonl::file::FileLine;
 
 pub(super) use content::CONTENT_DIR;
+pub use content::Content;
 pub(super) use fetch::fetch;
+pub use folder::ExportFolder;
 pub(super) use list::remove as remove_list;
 pub(super) use restore::{RestoredMedia, restore};
+
+/// Returns the id and the content of each file of an export, whose lines are valid.
+pub fn contents_of(files: &[FileLine]) -> Vec<(MediaId, Content)> {
+    files.iter().filter_map(|file| Some((MediaId(file.media.0), Content::of(&file.about()?)))).collect()
+}
 
 /// The media files of one backup.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]

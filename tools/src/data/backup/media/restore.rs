@@ -2,22 +2,18 @@
 //!
 //! Invariant: a damaged media file is left out and reported, but does not prevent the restore of everything else.
 
-use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::Context;
 use hashbrown::HashSet;
 use logstore::SegmentSet;
 use logstore::id::MediaId;
 use sequencer::state::Key;
 use sequencer::store::Row;
 
-use super::content::{BUFFER_BYTES, Content, Draft};
 use super::list;
 use super::rows::visit_files;
 use crate::data::backup::source::Source;
-use crate::data::backup::store::{Store, StoredFile};
 use crate::data::jsonl::find_row;
 
 #[derive(Clone, Copy, Default)]
@@ -49,14 +45,7 @@ pub(in crate::data::backup) fn restore(
             restored.files += 1;
             return Ok(());
         }
-        let cannot_copy = || format!("cannot copy {store}/{}", content.path());
-        let is_intact = match store.read(&content.path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            opened => {
-                let draft = copy_to_draft(opened.with_context(cannot_copy)?, to).with_context(cannot_copy)?;
-                Some(draft.finish(&content, &path)?)
-            }
-        };
+        let is_intact = content.install(store, media, to)?;
         restored.is_damaged |= is_intact == Some(false);
         if is_intact == Some(true) {
             restored.files += 1;
@@ -82,14 +71,4 @@ pub(in crate::data::backup) fn restore(
 /// A point-in-time restore also has the files that were uploaded after its base backup.
 fn is_uploaded_in(sets: &[Arc<SegmentSet>], media: MediaId) -> anyhow::Result<bool> {
     Ok(matches!(find_row(sets, &Key::Media(media))?, Some(Row::Media(row)) if row.is_uploaded))
-}
-
-fn copy_to_draft(mut file: StoredFile, dir: &Path) -> anyhow::Result<Draft> {
-    let (mut draft, mut buffer) = (Draft::create(dir)?, vec![0; BUFFER_BYTES]);
-    loop {
-        match file.read(&mut buffer)? {
-            0 => return Ok(draft),
-            read => draft.append(&buffer[..read])?,
-        }
-    }
 }

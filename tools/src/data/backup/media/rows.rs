@@ -19,6 +19,16 @@ use crate::data::jsonl::{find_row, scan_state_table};
 pub(super) fn visit_files<E: From<anyhow::Error>>(
     sets: &[Arc<SegmentSet>],
     erased: &BTreeMap<UserId, TimeMs>,
+    visit: impl FnMut(MediaId, Content) -> Result<(), E>,
+) -> Result<(), E> {
+    visit_uploads(sets, erased, false, visit)
+}
+
+/// Like [`visit_files`]. With `includes_s3`, also visits the files that were uploaded to S3.
+pub(super) fn visit_uploads<E: From<anyhow::Error>>(
+    sets: &[Arc<SegmentSet>],
+    erased: &BTreeMap<UserId, TimeMs>,
+    includes_s3: bool,
     mut visit: impl FnMut(MediaId, Content) -> Result<(), E>,
 ) -> Result<(), E> {
     for set in sets {
@@ -26,7 +36,7 @@ pub(super) fn visit_files<E: From<anyhow::Error>>(
             if let (Key::Media(media), Row::Media(row)) = found?
                 && row.is_there()
                 && row.is_uploaded
-                && row.place != NodeId(0)
+                && (includes_s3 || row.place != NodeId(0))
                 && survives_erasure(sets, media, &row, erased)?
             {
                 visit(media, Content::of(&row.about))?;

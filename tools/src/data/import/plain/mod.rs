@@ -51,9 +51,9 @@ pub struct PlainArgs {
     /// With --from plain: further input files, such as one for each table
     #[arg(value_name = "MORE")]
     more: Vec<PathBuf>,
-    /// With --from plain: directory that holds the attached files [default: that of the input file]
+    /// Directory that holds the attached files [default: PATH.files; with --from plain, that of the input file]
     #[arg(long, value_name = "DIR")]
-    files: Option<PathBuf>,
+    pub(super) files: Option<PathBuf>,
     /// With --from plain: how texts are quoted, if the files do not show it
     #[arg(long, value_enum)]
     dialect: Option<Dialect>,
