@@ -51,7 +51,7 @@ async fn an_external_id_names_exactly_one_person() {
 
     let users = [("CAM", "other"), ("Ann", "other"), ("dan", "Ab3X"), ("cam", "c"), ("eve", "e"), ("EVE", "E")];
     let users = users.map(|(name, id)| json!({"name": name, "external_id": id}));
-    let imported = admin.ok("admin.import_users", json!({"users": users})).await;
+    let imported = admin.ok("admin.import_users", json!({"users": users, "match_existing": true})).await;
     let ids: Vec<String> =
         imported["users"].as_array().unwrap().iter().map(|user| text(&user["external_id"])).collect();
     assert_eq!(ids, ["c", "e"], "{imported}");

@@ -135,7 +135,8 @@ async fn an_administrator_binds_an_account_to_an_external_identity() {
     let boss = AdminKey::load(&node.admin_key_file()).unwrap().token(SystemClock.now());
     let eve = register(&node, "eve").await;
     let import = async |users: Value| {
-        let imported = post(&node, "admin.import_users", &boss, json!({ "users": users })).await.json;
+        let imported =
+            post(&node, "admin.import_users", &boss, json!({ "users": users, "match_existing": true })).await.json;
         let refusals = imported["refusals"].as_array().unwrap();
         refusals.iter().map(|refusal| refusal["error"]["code"].as_u64().unwrap() as u32).collect::<Vec<_>>()
     };

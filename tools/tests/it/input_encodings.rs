@@ -104,14 +104,14 @@ fn a_user_import_is_fully_validated_before_anything_changes() {
         (r#"{"name":"STRASSE"}"#, "a duplicate of \"Straße\" on line 311"),
     ];
     let file = format!("{good}{}", bad.map(|(line, _)| line).join("\n"));
-    let report = import_users(&env, &file, &[]).ended_with(3).stderr_text();
+    let report = import_users(&env, &file, &["--match-existing"]).ended_with(3).stderr_text();
     for ((_, cause), line) in bad.into_iter().zip(301..) {
         let reported = report.lines().find(|text| text.starts_with(&format!("skein: line {line}: ")));
         assert_eq!(reported.is_some_and(|text| text.contains(cause)), !cause.is_empty(), "line {line}: {report}");
     }
     assert!(report.contains("9 of 312 accounts were refused") && !account_exists(&env, "p0"), "{report}");
 
-    assert_eq!(import_users(&env, &file, &["--skip-refused"]).ended_with(3).json().len(), 303);
+    assert_eq!(import_users(&env, &file, &["--skip-refused", "--match-existing"]).ended_with(3).json().len(), 303);
     assert!(account_exists(&env, "p299") && account_exists(&env, "Ian") && !account_exists(&env, "lan"));
 }
 
@@ -119,17 +119,35 @@ fn a_user_import_is_fully_validated_before_anything_changes() {
 fn a_dry_run_lists_the_accounts_of_a_spreadsheet_and_creates_none() {
     let env = TestNode::new();
     let sheet = utf16("Staff\t\t\nName\tIssuer\tSubject\nZoë\thttps://a\t1\nalice\t\t\nZoë\thttps://b\t1\n");
-    let planned = import_users(&env, &sheet, &["--dry-run"]).done();
+    assert_output_contains(&import_users(&env, &sheet, &[]).ended_with(3), &["\"alice\"", "--match-existing"]);
+    let planned = import_users(&env, &sheet, &["--dry-run", "--match-existing"]).done();
     assert_output_contains(&planned, &["1 accounts would be created, 1 already exist"]);
     assert!(!account_exists(&env, "Zoë"));
-    let (planned, imported) = (planned.json(), import_users(&env, &sheet, &[]).done().json());
+    let (planned, imported) = (planned.json(), import_users(&env, &sheet, &["--match-existing"]).done().json());
     assert_eq!((&planned[0]["user"], &planned[1]), (&Value::from(""), &imported[1]));
     assert_eq!(imported[0], imported[2], "one account has both identities");
-    assert_eq!(import_users(&env, &sheet, &[]).done().json(), imported);
+    assert_eq!(import_users(&env, &sheet, &["--match-existing"]).done().json(), imported);
 
     let taken = import_users(&env, "name,issuer,subject\nu,https://a,1\nv,https://a,2\nw,https://a,2", &[]);
     assert_output_contains(&taken.ended_with(3), &["already linked to another account", "a duplicate of line 3"]);
     assert!(!account_exists(&env, "u") && !account_exists(&env, "v"));
+}
+
+#[test]
+fn an_import_links_an_existing_account_only_if_it_is_known_to_be_the_same_person() {
+    let env = TestNode::new();
+    let line = |name: &str, subject: &str| format!("name,issuer,subject\n{name},https://a,{subject}\n");
+    import_users(&env, line("alice", "1"), &[]).ended_with(3);
+    let request = r#"{"users": [{"name": "alice", "issuer": "https://a", "subject": "1"}]}"#;
+    assert_eq!(
+        env.admin(&["call", "admin.import_users", request])[0]["refusals"][0]["error"]["code"],
+        fanout::Code::NameTaken.number()
+    );
+    import_users(&env, line("erin", "1"), &[]).done();
+    import_users(&env, line("erin", "2"), &[]).done();
+    import_users(&env, line("Erin", "3"), &[]).ended_with(3);
+    import_users(&env, line("alice", "3"), &["--match-existing"]).done();
+    import_users(&env, line("alice", "3"), &[]).done();
 }
 
 #[test]

@@ -198,7 +198,7 @@ impl Accounts {
         }
     }
 
-    async fn external_id_of(&self, user: UserId) -> Result<String, RequestError> {
+    pub(super) async fn external_id_of(&self, user: UserId) -> Result<String, RequestError> {
         self.core.home_shard_of(user).read_barrier().await?;
         Ok(self.external_ids_of(&[user]).await?.concat())
     }

@@ -21,6 +21,7 @@ mod external;
 pub(super) mod external_id;
 mod external_name;
 mod foreign_hash;
+mod imported;
 pub(super) mod lookup;
 pub(super) mod password;
 pub(super) mod refresh;
@@ -85,6 +86,7 @@ impl Accounts {
     ) -> Result<SessionGrant, RequestError> {
         let name = &*name::normalize_account_name(name, &self.core.limits)?;
         check_length(password, &self.core.limits)?;
+        imported::check_is_not_import_id(name, request)?;
         let looks = self.lookalike_keys_if_name_is_free(name, request).await?;
         self.check_name_with_hook(UserId(0), name).await?;
         let phc = self.hash_password(password).await?;

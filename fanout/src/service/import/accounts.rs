@@ -260,8 +260,8 @@ fn claim_command(claim: &NameClaim) -> Command {
     }
 }
 
-/// A deterministic request id for importing a name, which makes retries idempotent.
-fn import_request_id(name: &str) -> ClientMsgId {
+/// A deterministic request id for importing a name, which makes retries idempotent and marks the account as imported.
+pub(in crate::service) fn import_request_id(name: &str) -> ClientMsgId {
     derive_request_id("skein import 1", name.as_bytes())
 }
 

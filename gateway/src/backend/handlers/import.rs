@@ -156,7 +156,10 @@ pub(super) async fn check_users(core: &LocalCore, _: Caller, body: Bytes) -> Ans
         let what = format!("too many accounts: at most {IMPORT_LOOKUP_MAX} per request");
         return Err(RequestError::new(Code::TooMany, what));
     }
-    let results = join_all((0..).zip(&request.users).map(|(position, user)| check_user(core, position, user))).await;
+    let results = join_all(
+        (0..).zip(&request.users).map(|(position, user)| check_user(core, position, user, request.match_existing)),
+    )
+    .await;
     let refused = (0..).zip(&results).filter_map(|(position, result)| Some((position, result.as_ref().err()?)));
     let refusals = refusals(Operation::CheckUsers, refused);
     Ok(encode(&proto::CheckedUsers { users: results.into_iter().flatten().collect(), refusals }))
@@ -166,6 +169,7 @@ async fn check_user(
     core: &LocalCore,
     position: u32,
     asked: &proto::ImportUser,
+    match_existing: bool,
 ) -> Result<proto::CheckedUser, RequestError> {
     let accounts = &core.services().accounts;
     let checked = accounts.check_import(&asked.name, &asked.password_phc).await?;
@@ -173,8 +177,21 @@ async fn check_user(
     if !(asked.issuer.is_empty() && asked.subject.is_empty()) {
         accounts.check_bind(checked.existing, &asked.issuer, &asked.subject).await?;
     }
+    if let Some(user) = checked.existing.filter(|_| !match_existing) {
+        check_is_imported(core, user, asked).await?;
+    }
     let user = checked.existing.map_or(0, |user| user.0);
     Ok(proto::CheckedUser { position, user, claims: checked.claims, blocked_by: checked.blocked_by })
+}
+
+/// Checks that `user`, who has the name of an imported account, is that account.
+pub(super) async fn check_is_imported(
+    core: &LocalCore,
+    user: UserId,
+    asked: &proto::ImportUser,
+) -> Result<(), RequestError> {
+    let proto::ImportUser { name, external_id, issuer, subject, password_phc: _ } = asked;
+    core.services().accounts.check_is_imported(user, name, external_id, (issuer, subject)).await
 }
 
 /// Checks that an imported account could get its external id, if it has one.

@@ -128,15 +128,17 @@ impl Connection {
             password_phc: phc.clone(),
             ..proto::ImportUser::default()
         };
-        self.import_accounts(users.iter().map(import).collect()).await
+        self.import_accounts(users.iter().map(import).collect(), true).await
     }
 
-    /// Like `import_users`, but lets the caller set every field of each account.
+    /// Like `import_users`, but lets the caller set every field of each account. Without `match_existing`, a name that
+    /// someone else has registered is refused.
     pub async fn import_accounts(
         &self,
         users: Vec<proto::ImportUser>,
+        match_existing: bool,
     ) -> Result<(Vec<User>, Vec<(usize, Refusal)>), Error> {
-        let body = proto::ImportUsers { users };
+        let body = proto::ImportUsers { users, match_existing };
         let imported: proto::ImportedUsers = self.call(Operation::ImportUsers, &body).await?;
         Ok((imported.users.into_iter().map(User::from).collect(), refusals_from_wire(imported.refusals)))
     }

@@ -43,9 +43,13 @@ const DEFAULT_MINTED_TOKEN_LIFETIME: Duration = Duration::from_secs(24 * 3600);
 pub(super) async fn import_users(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let request: proto::ImportUsers = parse(body)?;
     let results = create_accounts(core, &request.users).await;
-    let results =
-        join_all(results.into_iter().zip(&request.users).map(|(made, user)| bind_external_identity(core, made, user)))
-            .await;
+    let results = join_all(
+        results
+            .into_iter()
+            .zip(&request.users)
+            .map(|(made, user)| bind_external_identity(core, made, user, request.match_existing)),
+    )
+    .await;
     let refused = (0..).zip(&results).filter_map(|(position, result)| Some((position, result.as_ref().err()?)));
     let refusals = refusals(Operation::ImportUsers, refused);
     let users = request.users.into_iter().zip(&results).filter_map(|(asked, user)| {
@@ -70,8 +74,12 @@ async fn bind_external_identity(
     core: &LocalCore,
     made: Result<UserId, RequestError>,
     asked: &proto::ImportUser,
+    match_existing: bool,
 ) -> Result<UserId, RequestError> {
     let user = made?;
+    if !match_existing {
+        super::import::check_is_imported(core, user, asked).await?;
+    }
     if !asked.external_id.is_empty() {
         core.services().accounts.import_external_id(user, &asked.name, &asked.external_id).await?;
     }

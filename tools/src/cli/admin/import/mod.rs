@@ -41,6 +41,9 @@ pub struct Args {
     /// Import the other accounts even if some are refused or duplicates; the exit code is still 3
     #[arg(long)]
     skip_refused: bool,
+    /// Give users the existing accounts of their names, whoever has registered them
+    #[arg(long)]
+    match_existing: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -64,7 +67,7 @@ impl Row for AccountRow {
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
     let entries = read_accounts_from_path(&args.file)?;
     let (connection, _) = connect(&args.admin, globals).await?;
-    let plan = ImportPlan::check(&connection, &entries).await?;
+    let plan = ImportPlan::check(&connection, &entries, args.match_existing).await?;
     let mut refused = plan.problems.len();
     let listed = if args.skip_refused { refused } else { PROBLEMS_LISTED_MAX };
     plan.problems.iter().take(listed).for_each(|(entry, why)| print_account_problem(entry, why));
@@ -77,7 +80,7 @@ pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> 
     if args.dry_run {
         print_plan(&plan, printer)?;
     } else {
-        refused += import_accepted_accounts(&connection, &plan, printer).await?;
+        refused += import_accepted_accounts(&connection, &plan, args.match_existing, printer).await?;
         eprintln!("{} accounts imported or already present, {refused} refused", entries.len() - refused);
     }
     match refused {
@@ -110,11 +113,13 @@ fn print_plan(plan: &ImportPlan<'_>, printer: &mut Printer) -> Result<(), Failur
 async fn import_accepted_accounts(
     connection: &Connection,
     plan: &ImportPlan<'_>,
+    match_existing: bool,
     printer: &mut Printer,
 ) -> Result<usize, Failure> {
     let (mut imported, mut refused) = (0, 0);
     for batch in split_into_batches(plan.accepted.iter().map(|(entry, _)| *entry)) {
-        let answer = connection.import_accounts(batch.iter().map(|entry| entry.account.clone()).collect()).await;
+        let accounts = batch.iter().map(|entry| entry.account.clone()).collect();
+        let answer = connection.import_accounts(accounts, match_existing).await;
         let (users, refusals) =
             answer.with_context(|| format!("stopped after {imported} accounts; run the command again to resume"))?;
         (imported, refused) = (imported + users.len(), refused + refusals.len());

@@ -36,10 +36,15 @@ type AccountCheckResult = Result<CheckedUser, String>;
 
 impl<'a> ImportPlan<'a> {
     /// Asks the server to check every account, and sorts the accounts into accepted and refused.
-    pub async fn check(connection: &Connection, entries: &'a [AccountEntry]) -> anyhow::Result<ImportPlan<'a>> {
+    pub async fn check(
+        connection: &Connection,
+        entries: &'a [AccountEntry],
+        match_existing: bool,
+    ) -> anyhow::Result<ImportPlan<'a>> {
         let (mut plan, mut server_checks) = (ImportPlan::default(), true);
         for batch in split_into_batches(entries) {
-            let asked = if server_checks { check_batch_on_server(connection, &batch).await } else { Ok(None) };
+            let asked =
+                if server_checks { check_batch_on_server(connection, &batch, match_existing).await } else { Ok(None) };
             let verdicts = asked.context("cannot check the accounts, so nothing was changed")?;
             if server_checks && verdicts.is_none() {
                 eprintln!(
@@ -121,8 +126,9 @@ fn check_duplicate_account_entry(
 async fn check_batch_on_server(
     connection: &Connection,
     batch: &[&AccountEntry],
+    match_existing: bool,
 ) -> Result<Option<Vec<AccountCheckResult>>, Error> {
-    let request = ImportUsers { users: batch.iter().map(|entry| entry.account.clone()).collect() };
+    let request = ImportUsers { users: batch.iter().map(|entry| entry.account.clone()).collect(), match_existing };
     let answer: CheckedUsers = match connection.call(Operation::CheckUsers, &request).await {
         Err(Error::Refused(refusal)) if refusal.code() == Some(Code::UnknownOperation) => return Ok(None),
         answer => answer?,

@@ -135,7 +135,7 @@ async fn find_or_create<'a>(context: &mut Context, users: &[&'a User]) -> Result
         return Ok(named);
     }
     let account = |user: &&User| proto::ImportUser { name: user.name.clone(), ..Default::default() };
-    let request = proto::ImportUsers { users: users.iter().map(account).collect() };
+    let request = proto::ImportUsers { users: users.iter().map(account).collect(), match_existing: true };
     let checked: proto::CheckedUsers = context.cluster.call(Operation::CheckUsers, &request).await?;
     let mut refusals = checked.refusals.iter().filter_map(|one| one.error.clone().map(Refusal::from));
     if let Some(refusal) = refusals.find(is_temporary) {
