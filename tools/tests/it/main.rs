@@ -41,3 +41,4 @@ mod unoptimized;
 mod user_commands;
 mod versions;
 mod web_client;
+mod webhook_updates;

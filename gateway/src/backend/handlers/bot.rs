@@ -74,10 +74,14 @@ pub(super) async fn set_webhook(core: &LocalCore, caller: Caller, body: Bytes) -
     let proto::SetBotWebhook { bot, url, secret } = parse(body)?;
     let bot = core.services().bots.seen_by(caller.user, UserId(bot)).await?.user;
     webhook::wait_for_current_webhooks(core).await?;
+    let is_removal = url.is_empty() && secret.is_empty();
     let secret = match core.hooks().of_bot(bot) {
-        Some(hook) if url.is_empty() => core.hooks().remove(&hook.name).await.map(|()| None)?,
-        None if url.is_empty() => None,
-        _ => core.hooks().set_of_bot(bot, url, secret, core.limits().bot_webhooks).await?,
+        Some(hook) if is_removal => core.hooks().remove(&hook.name).await.map(|()| None)?,
+        None if is_removal => None,
+        stored => {
+            let url = stored.filter(|_| url.is_empty()).map_or(url, |hook| hook.url);
+            core.hooks().set_of_bot(bot, url, secret, core.limits().bot_webhooks).await?
+        }
     };
     let hook = core.hooks().of_bot(bot);
     let positions = match &hook {

@@ -7,6 +7,7 @@ use gateway::client::{Error, Webhook};
 use logstore::id::TimeMs;
 use serde::Serialize;
 
+use self::EventCategory::{Groups, Messages, Presence, Reports};
 use crate::common::admin::{AdminArgs, connect};
 use crate::common::exit::Failure;
 use crate::common::output::{GlobalOptions, Printer, Row};
@@ -14,6 +15,8 @@ use crate::common::stdin;
 
 /// Maximum size of a webhook secret read from a pipe. It is larger than any secret that a server accepts.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
+/// The events of a new webhook.
+const DEFAULT_EVENTS: [EventCategory; 3] = [Messages, Groups, Presence];
 
 /// Arguments of `skein webhook`.
 #[derive(Args)]
@@ -62,8 +65,8 @@ struct SetArgs {
     name: String,
     /// URL that receives the events
     url: String,
-    /// Event categories to send
-    #[arg(long, value_enum, value_delimiter = ',', default_values = ["messages", "groups", "presence"])]
+    /// Event categories to send [default: those that the webhook has; for a new one, messages,groups,presence]
+    #[arg(long, value_enum, value_delimiter = ',')]
     events: Vec<EventCategory>,
     /// Read the signing secret from standard input
     #[arg(long)]
@@ -124,9 +127,7 @@ pub async fn run(args: WebhookArgs, globals: &GlobalOptions, printer: &mut Print
     let webhooks = match args.command {
         Command::List(admin) => connect(&admin, globals).await?.0.webhooks().await?,
         Command::Set(args) => set_webhook(args, globals).await?,
-        Command::Remove { name, admin } => {
-            connect(&admin, globals).await?.0.set_webhook(&name, "", "", [false; 3]).await?
-        }
+        Command::Remove { name, admin } => connect(&admin, globals).await?.0.set_webhook(&name, "", "", None).await?,
         Command::Replay(args) => {
             let (position, since) = args.from.position_and_time();
             let (connection, _) = connect(&args.admin, globals).await?;
@@ -139,10 +140,15 @@ pub async fn run(args: WebhookArgs, globals: &GlobalOptions, printer: &mut Print
 
 async fn set_webhook(args: SetArgs, globals: &GlobalOptions) -> Result<Vec<Webhook>, Failure> {
     let secret = read_secret_from_stdin(args.secret_stdin)?;
-    let wants =
-        [EventCategory::Messages, EventCategory::Groups, EventCategory::Presence].map(|one| args.events.contains(&one));
-    let (connection, reports) = (connect(&args.admin, globals).await?.0, args.events.contains(&EventCategory::Reports));
-    match connection.set_webhook_with_reports(&args.name, &args.url, &secret, wants, reports).await {
+    let (connection, _) = connect(&args.admin, globals).await?;
+    let events = if args.events.is_empty() {
+        let is_new = connection.webhooks().await?.iter().all(|webhook| webhook.name != args.name);
+        is_new.then_some(&DEFAULT_EVENTS[..])
+    } else {
+        Some(&args.events[..])
+    };
+    let wants = events.map(|events| [Messages, Groups, Presence, Reports].map(|one| events.contains(&one)));
+    match connection.set_webhook(&args.name, &args.url, &secret, wants).await {
         // Let the server decide whether a secret is required: only it knows whether the webhook already exists, in
         // which case the webhook keeps its secret.
         Err(Error::Refused(refusal)) if !args.secret_stdin && refusal.message.contains("no secret") => {

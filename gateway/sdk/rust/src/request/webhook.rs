@@ -25,27 +25,17 @@ pub struct Webhook {
 }
 
 impl Connection {
-    /// Creates or updates a webhook. An empty `url` removes it.
+    /// Creates or updates a webhook. An empty `secret` keeps the current one, and so does `None` for the events, which
+    /// are messages, group changes, presence changes and reports. An empty `url` removes the webhook.
     pub async fn set_webhook(
         &self,
         name: &str,
         url: &str,
         secret: &str,
-        [messages, groups, presence]: [bool; 3],
+        events: Option<[bool; 4]>,
     ) -> Result<Vec<Webhook>, Error> {
-        self.set_webhook_with_reports(name, url, secret, [messages, groups, presence], false).await
-    }
-
-    /// Like [`Connection::set_webhook`], and says whether the webhook subscribes to users' reports.
-    pub async fn set_webhook_with_reports(
-        &self,
-        name: &str,
-        url: &str,
-        secret: &str,
-        [messages, groups, presence]: [bool; 3],
-        reports: bool,
-    ) -> Result<Vec<Webhook>, Error> {
-        let (name, url, secret) = (name.into(), url.into(), secret.into());
+        let [messages, groups, presence, reports] = events.map_or([None; 4], |events| events.map(Some));
+        let (name, url, secret) = (name.into(), Some(url.into()), secret.into());
         let body = proto::SetWebhook { name, url, secret, messages, groups, presence, reports };
         Ok(webhooks_from_wire(self.call(Operation::SetWebhook, &body).await?))
     }

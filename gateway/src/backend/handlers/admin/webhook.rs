@@ -20,18 +20,35 @@ use crate::wire::proto;
 /// How long a change waits for another node to apply it.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Creates or updates a webhook. An empty URL removes it.
+/// Creates, updates or removes a webhook.
 pub(crate) async fn set(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let proto::SetWebhook { name, url, secret, messages, groups, presence, reports } = parse(body)?;
+    let request: proto::SetWebhook = parse(body)?;
     wait_for_current_webhooks(core).await?;
-    if url.is_empty() {
-        core.hooks().remove(&name).await?;
+    let only_name = proto::SetWebhook { name: request.name.clone(), ..proto::SetWebhook::default() };
+    if request.url.as_deref() == Some("") || request == only_name {
+        core.hooks().remove(&request.name).await?;
     } else {
-        let wanted = Wanted { messages, groups, presence };
-        core.hooks().set_with_reports(Hook { name, url, secret, wanted }, reports).await?;
+        let (hook, reports) = updated_hook(core, request);
+        core.hooks().set_with_reports(hook, reports).await?;
         announce_to_peers(core).await;
     }
     list(core, caller, Bytes::new()).await
+}
+
+/// Completes a request with what the webhook has so far. Also returns whether it then receives reports.
+fn updated_hook(core: &LocalCore, request: proto::SetWebhook) -> (Hook, bool) {
+    let proto::SetWebhook { name, url, secret, messages, groups, presence, reports } = request;
+    let stored = core.hooks().list().into_iter().find(|hook| hook.name == name);
+    let or_stored =
+        |given: Option<bool>, has: &dyn Fn(&Hook) -> bool| given.unwrap_or(stored.as_ref().is_some_and(has));
+    let wanted = Wanted {
+        messages: or_stored(messages, &|hook| hook.wanted.messages),
+        groups: or_stored(groups, &|hook| hook.wanted.groups),
+        presence: or_stored(presence, &|hook| hook.wanted.presence),
+    };
+    let reports = or_stored(reports, &|hook| core.hooks().wants_reports(hook));
+    let url = url.or(stored.map(|hook| hook.url)).unwrap_or_default();
+    (Hook { name, url, secret, wanted }, reports)
 }
 
 /// Has the other nodes apply a new or changed webhook. Presence changes are not stored, so a node drops them until then.

@@ -53,7 +53,12 @@ impl WebhookReceiver {
         let (url, counts) = (format!("http://{}/", listener.local_addr()?), Arc::<Mutex<WebhookCounts>>::default());
         runtime.spawn(axum::serve(listener, counting_router(counts.clone())).into_future());
         let (connection, _) = runtime.block_on(connect(&target.admin, &target.globals))?;
-        runtime.block_on(connection.set_webhook("bench", &url, &fanout::hook::new_secret(), [true, false, false]))?;
+        runtime.block_on(connection.set_webhook(
+            "bench",
+            &url,
+            &fanout::hook::new_secret(),
+            Some([true, false, false, false]),
+        ))?;
         Ok(WebhookReceiver { counts, _runtime: runtime })
     }
 

@@ -63,7 +63,7 @@ impl Receiver {
         let admin = AdminArgs { data_dir: Some(dir.to_owned()), admin_key: None };
         let (connection, _) = connect(&admin, &GlobalOptions::default().with_local_server(server)).await?;
         let (url, secret) = (format!("http://{address}/"), fanout::hook::new_secret());
-        connection.set_webhook("torture", &url, &secret, [true, true, false]).await?;
+        connection.set_webhook("torture", &url, &secret, Some([true, true, false, false])).await?;
         Ok(Receiver { arrived, _servers: servers })
     }
 
