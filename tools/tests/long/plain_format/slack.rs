@@ -62,7 +62,7 @@ fn export(folder: &str, last_text: &str) -> Vec<(String, Vec<u8>)> {
         ("dms.json", json!([{"id": "D1", "created": 1551434000, "members": ["U1", "U2"]}])),
         ("birds/2019-03-01.json", day),
         ("D1/2019-03-01.json", json!([message("U2", "000400", "psst <@W9>")])),
-        ("unlisted/2019-03-02.json", json!([{"user": "W9", "user_profile": {"name": "zed"}}])),
+        ("FC:F3:Plans/2019-03-02.json", json!([{"user": "W9", "user_profile": {"name": "zed"}}])),
         ("__uploads/F1/a.txt", json!("a file")),
     ];
     lists.map(|(name, list)| (format!("{folder}{name}"), list.to_string().into_bytes())).into()
@@ -84,6 +84,38 @@ fn an_export_is_imported_and_a_later_one_tops_it_up() {
         (&json!("a.txt"), &json!("bm90ZXMKW2ZpbGU6IGIudHh0XQ=="))
     );
     assert_eq!(column(&run_as(&node, "ann", &["history", "--with", "ben"]), "text"), ["psst @zed"]);
+}
+
+#[test]
+fn an_organizations_export_is_imported_with_all_its_workspaces_or_refused() {
+    let node = TestNode::new();
+    let [ann, ben] = ["ann", "ben"].map(|name| json!({"id": name, "name": name}));
+    let channel = |id: &str, name: &str, member: &str| json!({"id": id, "name": name, "members": [member]});
+    let post =
+        |user: &str, text: &str| json!([{"user": user, "ts": format!("1551434400.{:06}", text.len()), "text": text}]);
+    let entry = |(name, list): (&str, Value)| (name.to_owned(), list.to_string().into_bytes());
+    let entries = [
+        ("org_users.json", json!([ann])),
+        ("channels.json", json!([channel("C1", "shared", "ann")])),
+        ("shared/2019-03-01.json", post("ann", "all")),
+        ("teams/east/users.json", json!([ann])),
+        ("teams/east/channels.json", json!([channel("C2", "general", "ann")])),
+        ("teams/east/general/2019-03-01.json", post("ann", "east")),
+        ("teams/west/users.json", json!([ann, ben])),
+        ("teams/west/channels.json", json!([channel("C3", "general", "ben"), channel("C1", "shared", "ben")])),
+        ("teams/west/general/2019-03-01.json", post("ben", "west")),
+        ("teams/west/shared/2019-03-01.json", post("ann", "all")),
+    ]
+    .map(entry);
+    let unlisted = [&entries[..], &[entry(("teams/west/unlisted/2019-03-01.json", post("ben", "lost")))]].concat();
+    for (entries, cause) in [(&entries[3..], "several exports"), (&unlisted[..], "teams/west/unlisted/")] {
+        let refused = import_zip(&node, entries).ended_with(1);
+        assert!(refused.stderr_text().contains(cause), "{refused}");
+    }
+    import_zip(&node, &entries).done();
+    for (user, group, text) in [("ann", "general", "east"), ("ben", "general", "west"), ("ben", "shared", "all")] {
+        assert_eq!(column(&messages(&node, user, group), "text"), [text]);
+    }
 }
 
 #[test]

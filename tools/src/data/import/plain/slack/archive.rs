@@ -3,12 +3,12 @@
 //! Invariants: the name of an entry never becomes a path on disk. No entry yields more than the size that it declares, and
 //! those sizes are checked before any is read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{BufReader, Read};
 use std::path::Path;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use unicode_normalization::UnicodeNormalization;
 use zip::ZipArchive;
 
@@ -17,7 +17,10 @@ const ENTRIES_MAX: usize = 2_000_000;
 /// Slack's JSON shrinks to about a tenth.
 const EXPANSION_MAX: u64 = 200;
 const SMALL_BYTES: u64 = 64 << 20;
-const MARKER: &str = "users.json";
+/// The lists of users: that of a workspace, and that of an Enterprise Grid organization.
+pub const USER_LISTS: [&str; 2] = ["users.json", "org_users.json"];
+/// The folder in which an organization has a folder for each workspace.
+const WORKSPACES: &str = "teams/";
 
 pub struct Archive {
     zip: ZipArchive<BufReader<File>>,
@@ -26,7 +29,7 @@ pub struct Archive {
 }
 
 impl Archive {
-    /// The export is the outermost folder that has `users.json`, because people unpack and pack it again.
+    /// The export is the outermost folder that has a list of users, because people unpack and pack it again.
     pub fn open(path: &Path) -> anyhow::Result<Archive> {
         let file = File::open(path).context("cannot read the file")?;
         let about = file.metadata()?;
@@ -48,13 +51,21 @@ impl Archive {
                 .with_context(|| format!("the zip file expands more than {EXPANSION_MAX} times"))?;
             names.extend(entry.is_file().then_some((name, number)));
         }
-        let folders = names.iter().filter_map(|(name, _)| name.strip_suffix(MARKER));
-        let root =
-            folders.filter(|folder| folder.is_empty() || folder.ends_with('/')).min_by_key(|folder| folder.len());
-        let root = root.with_context(|| format!("not a Slack export: it has no {MARKER}"))?;
+        let folders = || names.iter().filter_map(|(name, _)| folder_of_user_list(name));
+        let root = folders().min_by_key(|folder| folder.len()).context("not a Slack export: it has no users.json")?;
+        if let Some(other) = folders().find(|folder| !folder.starts_with(root)) {
+            bail!("the zip file has several exports, such as {root:?} and {other:?}; pack and import each by itself");
+        }
         let entries =
             names.iter().filter_map(|(name, number)| Some((name.strip_prefix(root)?.to_owned(), *number))).collect();
         Ok(Archive { zip, entries })
+    }
+
+    /// The folders that have lists of channels and their histories: the top, and each workspace of an organization.
+    pub fn workspaces(&self) -> Vec<String> {
+        let folder =
+            |path: &String| Some(format!("{WORKSPACES}{}/", path.strip_prefix(WORKSPACES)?.split_once('/')?.0));
+        BTreeSet::from_iter(self.entries.keys().filter_map(folder).chain([String::new()])).into_iter().collect()
     }
 
     /// The entries whose paths begin with `prefix`, in the order of their paths.
@@ -72,4 +83,9 @@ impl Archive {
         ensure!(std::io::copy(&mut entry.take(size + 1), &mut out)? == size, "does not have the size that it declares");
         Ok(())
     }
+}
+
+fn folder_of_user_list(path: &str) -> Option<&str> {
+    let (folder, name) = path.split_at(path.rfind('/').map_or(0, |at| at + 1));
+    USER_LISTS.contains(&name).then_some(folder)
 }

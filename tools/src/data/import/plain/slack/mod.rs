@@ -24,16 +24,17 @@ mod format;
 mod layout;
 mod text;
 
-use archive::Archive;
+use archive::{Archive, USER_LISTS};
 use format::{Author, Channel, Message, Profile, User};
 
 /// Maximum size of a JSON file. That of 100,000 users has about 200 MiB.
 const JSON_BYTES_MAX: u64 = 256 << 20;
-const USER_LISTS: [&str; 2] = ["users.json", "org_users.json"];
 const GROUP_LISTS: [&str; 3] = ["channels.json", "groups.json", "mpims.json"];
 const DIRECT_LIST: &str = "dms.json";
 /// Where the tools that download an export's files put each: `__uploads/ID/NAME`.
 const UPLOADS: &str = "__uploads";
+/// The beginning of the folders with the comments on canvases and lists. A channel's name has no capitals.
+const FILE_COMMENTS: &str = "FC";
 /// The beginnings of the subtypes of Slack's own notices, and of the records that track changes.
 const NOTICES: [&str; 10] = [
     "channel_",
@@ -74,6 +75,7 @@ impl Export {
         let progress = Progress::begin("read", self.archive.entries.len() as u64);
         let (loader, files) = (Loader::new(db, self.files.path(), options), self.files.path());
         let mut reader = Reader {
+            workspaces: self.archive.workspaces(),
             archive: &mut self.archive,
             inputs,
             files,
@@ -83,26 +85,37 @@ impl Export {
             added: BTreeSet::new(),
             read: BTreeSet::new(),
         };
-        for (line, user) in reader.read_lists::<User>(&USER_LISTS)? {
-            reader.add_user(line, user)?;
+        for workspace in reader.workspaces.clone() {
+            for (line, user) in reader.read_lists::<User>(&workspace, &USER_LISTS)? {
+                reader.add_user(line, user)?;
+            }
         }
         reader.learn_names_of_guests();
-        let (groups, directs) =
-            (reader.read_lists::<Channel>(&GROUP_LISTS)?, reader.read_lists::<Channel>(&[DIRECT_LIST])?);
-        reader.names.extend(groups.iter().filter_map(|(_, group)| Some((group.id.clone(), group.name.clone()?))));
-        groups.iter().try_for_each(|(line, group)| reader.add_group(*line, group))?;
-        let all =
-            groups.iter().map(|(_, group)| (group, false)).chain(directs.iter().map(|(_, direct)| (direct, true)));
-        for (channel, is_direct) in all {
-            progress.add(reader.add_history(channel, is_direct)?);
+        let (groups, directs) = (reader.read_channels(&GROUP_LISTS)?, reader.read_channels(&[DIRECT_LIST])?);
+        let name_of = |Listed { channel, .. }: &Listed| Some((channel.id.clone(), channel.name.clone()?));
+        reader.names.extend(groups.iter().filter_map(name_of));
+        groups.iter().try_for_each(|group| reader.add_group(group.line, &group.channel))?;
+        let all = groups.iter().map(|group| (group, false)).chain(directs.iter().map(|direct| (direct, true)));
+        for (listed, is_direct) in all {
+            progress.add(reader.add_history(listed, is_direct)?);
         }
-        reader.warn_about_unread_days();
+        reader.report_unread_days()?;
         Ok(reader.loader.finish(0, 0)?)
     }
 }
 
+/// A channel, which several workspaces may share.
+struct Listed {
+    /// The position of its first mention.
+    line: u64,
+    channel: Channel,
+    /// The entries with its messages.
+    days: Vec<usize>,
+}
+
 struct Reader<'a> {
     archive: &'a mut Archive,
+    workspaces: Vec<String>,
     inputs: &'a Inputs,
     files: &'a Path,
     options: Options<'a>,
@@ -116,9 +129,41 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Returns the items of those of the lists that exist, each with its position.
-    fn read_lists<T: DeserializeOwned>(&mut self, names: &[&str]) -> anyhow::Result<Vec<(u64, T)>> {
-        let numbers = Vec::from_iter(names.iter().filter_map(|name| self.archive.entries.get(*name).copied()));
+    /// Returns the channels in these lists of all workspaces, each once, with the members and days of all its mentions.
+    fn read_channels(&mut self, lists: &[&str]) -> anyhow::Result<Vec<Listed>> {
+        let (mut all, mut places) = (Vec::<Listed>::new(), HashMap::new());
+        for workspace in self.workspaces.clone() {
+            for (line, channel) in self.read_lists::<Channel>(&workspace, lists)? {
+                let days = self.days_of(&workspace, &channel);
+                let place = *places.entry(channel.id.clone()).or_insert(all.len());
+                let Some(known) = all.get_mut(place) else {
+                    all.push(Listed { line, channel, days });
+                    continue;
+                };
+                let members = BTreeSet::from_iter(known.channel.members.clone());
+                known.channel.members.extend(channel.members.into_iter().filter(|user| !members.contains(user)));
+                known.days.extend(days);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Returns the entries in a channel's folder that hold messages.
+    fn days_of(&self, workspace: &str, channel: &Channel) -> Vec<usize> {
+        let folders = channel.name.iter().chain([&channel.id]).map(|name| format!("{workspace}{}/", name.nfc()));
+        let days = |folder: String| {
+            let entries = self.archive.under(&folder).into_iter();
+            Vec::from_iter(
+                entries.filter(|(path, _)| folder_of_day(path) == Some(folder.as_str())).map(|(_, number)| number),
+            )
+        };
+        folders.map(days).find(|days| !days.is_empty()).unwrap_or_default()
+    }
+
+    /// Returns the items of those of a workspace's lists that exist, each with its position.
+    fn read_lists<T: DeserializeOwned>(&mut self, workspace: &str, names: &[&str]) -> anyhow::Result<Vec<(u64, T)>> {
+        let number = |name: &&str| self.archive.entries.get(&format!("{workspace}{name}")).copied();
+        let numbers = Vec::from_iter(names.iter().filter_map(number));
         let lists = numbers.into_iter().map(|number| self.read_list(number)).collect::<anyhow::Result<Vec<_>>>()?;
         Ok(lists.into_iter().flatten().collect())
     }
@@ -157,8 +202,9 @@ impl Reader<'_> {
 
     /// Only their own messages name the users of other workspaces, and a mention can come before those.
     fn learn_names_of_guests(&mut self) {
-        let days =
-            Vec::from_iter(self.archive.entries.iter().filter(|(name, _)| is_day(name)).map(|(_, number)| *number));
+        let days = Vec::from_iter(
+            self.archive.entries.iter().filter(|(path, _)| folder_of_day(path).is_some()).map(|(_, number)| *number),
+        );
         for number in days {
             for (_, item) in self.read_list::<Box<RawValue>>(number).unwrap_or_default() {
                 if let Ok(Author { user, user_profile: Profile { name: Some(name), .. } }) =
@@ -192,13 +238,9 @@ impl Reader<'_> {
         })
     }
 
-    /// Adds the messages in a channel's folder, and returns the number of its days.
-    fn add_history(&mut self, channel: &Channel, is_direct: bool) -> anyhow::Result<u64> {
-        let folders = channel.name.iter().chain([&channel.id]).map(|name| format!("{}/", name.nfc()));
-        let mut days =
-            folders.map(|folder| self.archive.under(&folder)).find(|days| !days.is_empty()).unwrap_or_default();
-        days.retain(|(name, _)| is_day(name));
-        for (_, number) in &days {
+    /// Adds a channel's messages, and returns the number of its days.
+    fn add_history(&mut self, Listed { channel, days, .. }: &Listed, is_direct: bool) -> anyhow::Result<u64> {
+        for number in days {
             for (line, item) in self.read_list::<Box<RawValue>>(*number)? {
                 match serde_json::from_str(item.get()) {
                     Ok(message) => self.add_message(line, channel, is_direct, message)?,
@@ -293,7 +335,7 @@ impl Reader<'_> {
             Vec::from_iter(layout::paragraphs(message).iter().map(|text| text::plain_text(text, &self.names)));
         for file in message.files.iter().chain(&message.file) {
             let (name, most) = (file.name.as_deref(), self.options.config.limits.media_bytes);
-            let Some((_, number)) = self.archive.under(&format!("{UPLOADS}/{}/", file.id)).pop() else {
+            let Some(number) = self.find_upload(&file.id) else {
                 self.loader
                     .warn_once(line, "the export has only links to files, so their messages get their names instead");
                 lines.push(format!("[file: {}]", name.unwrap_or("not in the export")));
@@ -320,22 +362,32 @@ impl Reader<'_> {
         Ok(lines.join("\n"))
     }
 
-    fn warn_about_unread_days(&mut self) {
-        let mut unread =
-            self.archive.entries.iter().filter(|(name, number)| is_day(name) && !self.read.contains(number));
-        if let Some((_, number)) = unread.next() {
-            self.loader.warn_once(
-                position(*number, 1),
-                "folders that no list of channels names are left out, such as this one",
-            );
+    fn find_upload(&self, id: &str) -> Option<usize> {
+        let find = |workspace: &String| self.archive.under(&format!("{workspace}{UPLOADS}/{id}/")).pop();
+        self.workspaces.iter().find_map(find).map(|(_, number)| number)
+    }
+
+    /// Reports each folder of messages that no list of channels names.
+    fn report_unread_days(&mut self) -> anyhow::Result<()> {
+        let mut reported = BTreeSet::new();
+        for (path, number) in self.archive.entries.iter().filter(|(_, number)| !self.read.contains(number)) {
+            let Some(folder) = folder_of_day(path).filter(|folder| reported.insert(*folder)) else { continue };
+            let line = position(*number, 1);
+            if folder.split('/').any(|name| name.starts_with(FILE_COMMENTS)) {
+                self.loader.warn_once(line, "the comments on canvases and lists are left out");
+            } else {
+                self.loader.add_row(line, Err(format!("no list of channels names the folder {folder:?}")))?;
+            }
         }
+        Ok(())
     }
 }
 
-/// Whether a path is like `general/2019-03-01.json`.
-fn is_day(path: &str) -> bool {
-    let date = path.split_once('/').and_then(|(_, name)| name.strip_suffix(".json"));
-    date.is_some_and(|date| date.len() == 10 && date.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-'))
+/// Returns `general/` for a path like `general/2019-03-01.json`.
+fn folder_of_day(path: &str) -> Option<&str> {
+    let (folder, name) = path.split_at(path.rfind('/')? + 1);
+    let date = name.strip_suffix(".json")?;
+    (date.len() == 10 && date.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-')).then_some(folder)
 }
 
 /// A group message is named like `mpdm-ann--ben--cat-1`.
