@@ -16,7 +16,6 @@ mod bucket_url;
 mod call;
 mod directory;
 mod files;
-mod location;
 mod node_store;
 mod nodes;
 mod read_ahead;

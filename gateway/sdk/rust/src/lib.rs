@@ -82,6 +82,7 @@ mod clock;
 mod connection;
 mod convert;
 mod error;
+mod location;
 mod private_file;
 mod request;
 mod room;
@@ -99,6 +100,7 @@ pub use calls::{CallEvent, CallStatus, Calls};
 pub use clock::MessageClock;
 pub use connection::{CallPushes, Connection, Greeting, Options, Push, Pushes, Reply, WebPush, Welcome, ipconf};
 pub use error::{Error, Refusal, SessionOver, TlsProblem};
+pub use location::without_location;
 pub use request::{AccountRef, DeletedUser, UserErasure};
 pub use request::{
     Ban, BanOptions, BanPage, Banned, BegunErasure, Bot, BotKey, BotWebhook, ClusterOverview, CompactPlan,

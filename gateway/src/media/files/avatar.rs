@@ -16,11 +16,11 @@ use logstore::id::{ClientMsgId, ConversationId, MediaId, UserId};
 use ring::digest::{SHA256, digest};
 use sequencer::MediaAbout;
 use sequencer::state::MediaRow;
+use skein_client::without_location;
 use tokio::sync::Semaphore;
 
 use super::Files;
 use crate::media::call::{Action, FileCall, no_such_media};
-use crate::media::location::without_location;
 use crate::media::node_store::run_blocking;
 
 /// A picture is held in memory, so both its size and the number of pictures are bounded.

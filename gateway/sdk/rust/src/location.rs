@@ -15,7 +15,7 @@ const ENTRIES_MAX: usize = 512;
 const VALUE_BYTES_MAX: usize = 1024;
 
 /// Returns the picture without its location, or `None` if it has none.
-pub(super) fn without_location(picture: &[u8]) -> Option<Vec<u8>> {
+pub fn without_location(picture: &[u8]) -> Option<Vec<u8>> {
     let mut copy = picture.to_vec();
     for signature in [b"II*\0", b"MM\0*"] {
         for start in memmem::find_iter(picture, signature).take(BLOCKS_MAX) {
