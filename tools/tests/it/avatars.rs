@@ -40,3 +40,17 @@ fn a_groups_avatar_is_set_by_its_owner_and_read_by_its_members() {
     env.run(&["avatar", "clear", "--group", "trip", "--profile", "alice"]).done();
     get().ended_with(3);
 }
+
+#[test]
+fn a_sent_photo_loses_its_location_unless_that_is_kept() {
+    let env = TestNode::new();
+    env.sign_in("alice");
+    let path = env.path("home.jpg");
+    std::fs::write(&path, b"\xff\xd8\xff<rdf:RDF exif:GPSLatitude='48'></rdf:RDF>").unwrap();
+    for more in [&[][..], &["--keep-location"]] {
+        let put = [&["media", "put", path.to_str().unwrap(), "--to", "bob", "-o", "json"], more].concat();
+        let media = env.run(&put).done().json()[0]["media"].take();
+        let copy = env.run(&["media", "get", media.as_str().unwrap(), "--out", "-"]).done().0.stdout;
+        assert_eq!((copy.len(), copy.ends_with(b"</rdf:RDF>")), (44, !more.is_empty()));
+    }
+}

@@ -123,7 +123,7 @@ pub use session::{
 pub use stream_writer::StreamWriter;
 pub use tls::Tls;
 pub use tokens::RefreshingTokens;
-pub use transfer::{DownloadError, TransferProgress, Transfers, sha256_of};
+pub use transfer::{DownloadError, TransferProgress, Transfers, open_for_upload, sha256_of};
 pub use types::{Call, CallAccess, CallId, CallPush, CallSignal, CallState, CallSummary, IceServer, LiveKitAccess};
 pub use types::{
     Conversation, HistoryPage, HistoryQuery, Membership, MessageChange, Outgoing, Recalled, Receipt, Record,

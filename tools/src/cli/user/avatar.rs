@@ -73,7 +73,8 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
     match command {
         Command::Set { file, mime, subject } => {
             let group = subject.find_group(&signed).await?;
-            let (media, about) = upload(&signed, &transfers, &file, ConversationId::default(), mime).await?;
+            // The server removes the location from an avatar.
+            let (media, about) = upload(&signed, &transfers, &file, ConversationId::default(), mime, true).await?;
             set_avatar(&signed, group, Some(media)).await?;
             printer.one(&MediaRow::of(media, &about))
         }

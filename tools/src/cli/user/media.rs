@@ -4,11 +4,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::Subcommand;
-use gateway::client::{Connection, DownloadError, MediaAbout, Transfers, sha256_of};
+use gateway::client::{Connection, DownloadError, MediaAbout, Transfers, open_for_upload, sha256_of};
 use logstore::RecordKind;
 use logstore::id::{ConversationId, MediaId};
 use serde::Serialize;
-use tokio::fs::File;
 use tokio::io::AsyncWriteExt;
 
 use super::identity::{Authenticated, Identity};
@@ -35,6 +34,9 @@ pub enum Command {
         /// MIME type [default: guessed from the file name]
         #[arg(long = "type", value_name = "TYPE")]
         mime: Option<String>,
+        /// Keep the metadata that says where a photo was taken
+        #[arg(long)]
+        keep_location: bool,
     },
     /// Download an attachment
     Get {
@@ -80,10 +82,10 @@ pub async fn run(command: Command, globals: &GlobalOptions, printer: &mut Printe
     let identity = Identity::of(globals)?;
     let (signed, transfers) = (identity.connect().await?, identity.transfers(globals)?);
     match command {
-        Command::Put { file, to, mime } => {
+        Command::Put { file, to, mime, keep_location } => {
             let conversation = to.target().find(&signed).await?;
             refuse_if_encrypted(&signed.connection, conversation).await?;
-            let (media, about) = upload(&signed, &transfers, &file, conversation, mime).await?;
+            let (media, about) = upload(&signed, &transfers, &file, conversation, mime, keep_location).await?;
             printer.one(&MediaRow::of(media, &about))
         }
         Command::Get { media, out, by } => {
@@ -125,14 +127,16 @@ pub async fn upload(
     file: &Path,
     conversation: ConversationId,
     mime: Option<String>,
+    keep_location: bool,
 ) -> Result<(MediaId, MediaAbout), Failure> {
-    let open = async || File::open(file).await.with_context(|| file.display().to_string());
-    let (size, hash) = sha256_of(open().await?).await.with_context(|| file.display().to_string())?;
+    let mut content =
+        open_for_upload(file.to_owned(), keep_location).await.with_context(|| file.display().to_string())?;
+    let (size, hash) = sha256_of(&mut content).await.with_context(|| file.display().to_string())?;
     let name = file.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let mime = mime.unwrap_or_else(|| guess_mime_type(&name).to_owned());
     let about = MediaAbout { conversation, size, hash, mime, name };
     let upload = signed.connection.create_media(&about, signed.welcome.clock.id()).await?;
-    transfers.upload(&upload.request, open().await?).await?;
+    transfers.upload(&upload.request, content).await?;
     Ok((upload.media, about))
 }
 

@@ -74,6 +74,9 @@ pub struct Args {
     /// Upload and attach this file; may be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "id")]
     file: Vec<PathBuf>,
+    /// Keep the metadata that says where a photo was taken
+    #[arg(long, requires = "file")]
+    keep_location: bool,
     /// Attach this earlier upload (`skein media put`); may be repeated
     #[arg(long, value_name = "ID")]
     media: Vec<u64>,
@@ -141,7 +144,8 @@ pub async fn run(mut args: Args, globals: &GlobalOptions, printer: &mut Printer)
     let signed = identity.connect().await?;
     let conversation = args.to.target().open_plain(&signed).await?;
     for file in &args.file {
-        let (media, _) = media::upload(&signed, &identity.transfers(globals)?, file, conversation, None).await?;
+        let (media, _) =
+            media::upload(&signed, &identity.transfers(globals)?, file, conversation, None, args.keep_location).await?;
         args.media.push(media.0);
     }
     let extras = build_message_extras(&args, &signed.connection).await?;

@@ -171,9 +171,10 @@ pub(super) fn quote(view: &View<'_>, conversation: ConversationId, seq: i64) -> 
 }
 
 fn to_new_file(
-    OutgoingFile { path, content_type, name, thumbnail, duration_ms }: OutgoingFile,
+    OutgoingFile { path, content_type, name, thumbnail, duration_ms, keep_location }: OutgoingFile,
 ) -> Result<NewFile, SkeinError> {
     let mut file = NewFile::new(path, content_type);
+    file.keep_location = keep_location;
     file.duration = duration_ms.map(|ms| parse_milliseconds("durationMs", ms)).transpose()?.map(Duration::from_millis);
     if let Some(name) = name {
         file.name = name;

@@ -13,7 +13,7 @@ use skein_model::MediaAbout;
 use skein_model::extras::PREVIEW_BYTES_MAX;
 
 use super::StoreError;
-use crate::{MessageClock, Outgoing};
+use crate::{MessageClock, Outgoing, without_location};
 
 /// Maximum size of a thumbnail. A picture of at most this size needs none.
 pub const THUMBNAIL_BYTES_MAX: usize = 40_000;
@@ -36,6 +36,8 @@ pub struct NewFile {
     pub thumbnail: Option<NewThumbnail>,
     /// The length of a voice message or a video, for the message's [description](super::described_files).
     pub duration: Option<Duration>,
+    /// Whether a photo keeps the metadata that says where it was taken. The default is to remove it.
+    pub keep_location: bool,
 }
 
 /// A thumbnail to send.
@@ -74,7 +76,7 @@ impl NewFile {
     pub fn new(path: impl Into<PathBuf>, content_type: impl Into<String>) -> NewFile {
         let path: PathBuf = path.into();
         let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
-        NewFile { path, content_type: content_type.into(), name, thumbnail: None, duration: None }
+        NewFile { path, content_type: content_type.into(), name, thumbnail: None, duration: None, keep_location: false }
     }
 
     /// Creates the message for this file. Its kind follows from the file's type. Its preview is the caption or, if
@@ -106,6 +108,7 @@ impl NewThumbnail {
         } else if !SIDE_PIXELS.contains(&width) || !SIDE_PIXELS.contains(&height) {
             format!("its original has {width}x{height} pixels, but a side must have 1 to {}", SIDE_PIXELS.end())
         } else {
+            let jpeg = without_location(&jpeg).map_or(jpeg, Bytes::from);
             return Ok(NewThumbnail { jpeg, content_type: format!("image/jpeg;thumbnail={width}x{height}") });
         };
         Err(StoreError::BadThumbnail(reason))

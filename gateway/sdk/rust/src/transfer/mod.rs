@@ -14,9 +14,11 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 use crate::{Error, Refusal, Tls, tls};
 
 mod download;
+pub(crate) mod source;
 mod upload;
 
 pub use download::DownloadError;
+pub use source::open_for_upload;
 
 /// Number of bytes that are hashed at a time.
 const CHUNK_BYTES: usize = 256 << 10;

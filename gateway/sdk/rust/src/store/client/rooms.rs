@@ -4,13 +4,12 @@ use std::io::Cursor;
 
 use skein_ids::{ConversationId, MediaId};
 use skein_model::MediaAbout;
-use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncSeek};
 
 use super::{Client, Store, StoreError};
 use crate::store::NewFile;
 use crate::store::description::write_description;
-use crate::{Error, Outgoing, Room, sha256_of};
+use crate::{Error, Outgoing, Room, open_for_upload, sha256_of};
 
 impl Client {
     /// Opens a room. Nothing of it is stored, and it ends when the client stops. This works while offline too.
@@ -23,9 +22,9 @@ impl Client {
     pub async fn upload_for_room(&self, mut message: Outgoing, files: Vec<NewFile>) -> Result<Outgoing, StoreError> {
         let (conversation, mut described) = (message.conversation, Vec::new());
         let is_described = !files.is_empty() && message.extras.extra.is_empty() && message.extras.media.is_empty();
-        for NewFile { path, content_type, name, thumbnail, duration } in files {
+        for NewFile { path, content_type, name, thumbnail, duration, keep_location } in files {
             let cannot_read = |error| StoreError::of_file(&path, &error);
-            let mut file = File::open(&path).await.map_err(cannot_read)?;
+            let mut file = open_for_upload(path.clone(), keep_location).await.map_err(cannot_read)?;
             let (size, hash) = sha256_of(&mut file).await.map_err(cannot_read)?;
             let about = MediaAbout { conversation, size, hash, mime: content_type, name };
             message.extras.media.push(self.upload_now(&about, file).await?.0);
