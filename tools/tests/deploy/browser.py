@@ -4,6 +4,7 @@ import os
 import select
 import shutil
 import socket
+import tomllib
 from functools import partial
 from pathlib import Path
 from typing import Self
@@ -11,6 +12,11 @@ from typing import Self
 from machines import REPOSITORY, Machine, run
 
 WEB = REPOSITORY / "tools/web"
+
+
+def invite_code(files: Path) -> str:
+    """Returns the code that `skein config prepare` has put into the directory `files`."""
+    return str(tomllib.loads((files / "node-1/skein.toml").read_text())["auth"]["invite_codes"][0])
 
 
 class Browser:
@@ -42,6 +48,7 @@ class Browser:
             "TMPDIR=/run",
             "STEPS=/run/steps",
             f"HOST_RULES={rules}",
+            f"INVITE={invite_code(authority.parents[1])}",
         ]
         options = [f"--config={WEB}/tests/deployment", f"--output={home}/results"]
         return ["env", "-i", *variables, WEB / "node_modules/.bin/playwright", "test", *options]

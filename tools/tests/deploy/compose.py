@@ -6,7 +6,7 @@ import urllib.parse
 from functools import partial
 from pathlib import Path
 
-from browser import Browser
+from browser import Browser, invite_code
 from containers import DOCKER_FILES, Container, Definition
 from forwarder import Forwarder
 from machines import TIMEOUT_SECONDS, Machine, Network, commands_of, http_get, run
@@ -137,7 +137,8 @@ def check_relay(project: Project) -> None:
         curl = f"curl -sS --fail-with-body --cacert /etc/skein/ca.pem {header} -d {shlex.quote(json.dumps(request))}"
         return dict(json.loads(host.shell(f"{curl} {URLS[0]}/v1/{operation}")))
 
-    token, _ = (call("account.register", {"name": name, "password": "turn-demo"})["access_token"] for name in NAMES)
+    account = {"password": "turn-demo", "invite": invite_code(project.files)}
+    token, _ = (call("account.register", {"name": name, **account})["access_token"] for name in NAMES)
     conversation = call("conversation.open", {"name": NAMES[1]}, token)["conversation"]
     [server] = call("call.access", {"conversation": conversation}, token)["ice_servers"]
     assert "turn:localhost:3478?transport=tcp" in server["urls"]

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import partial
 from typing import Any
 
-from browser import Browser
+from browser import Browser, invite_code
 from control_plane import ControlPlane
 from kubelet import Kubelet, Pod
 from machines import REPOSITORY, SKEIN, TIMEOUT_SECONDS, Machine, Network, commands_of
@@ -171,7 +171,8 @@ def steady_requests(cluster: Cluster) -> Iterator[None]:
         http.client.HTTPSConnection, cluster.network.addresses[PUBLIC_HOST], 7401, context=tls, timeout=TIMEOUT_SECONDS
     )
     kept = connect()
-    token = call(kept, "account.register", {"name": "backend", "password": "a password"}, {})["access_token"]
+    account = {"name": "backend", "password": "a password", "invite": invite_code(cluster.checkout / "skein-files")}
+    token = call(kept, "account.register", account, {})["access_token"]
 
     def repeat() -> None:
         while not stop.wait(0.1):

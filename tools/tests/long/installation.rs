@@ -55,6 +55,7 @@ fn prepared_files_pass_the_configuration_check_and_bad_hosts_create_nothing() {
     for node in 1..=3 {
         let config = std::fs::read_to_string(operator.path(&format!("files/node-{node}/skein.toml"))).unwrap();
         assert!(config.contains("\njoin = [\""), "node {node} could start alone after losing its disk");
+        assert!(config.contains("\nregistration = \"invite\"\ninvite_codes = [\""), "anybody could register");
     }
     assert_eq!(operator.run("find files -perm /077"), "");
     assert!(operator.try_run(prepare).1.contains("will not be overwritten"));

@@ -144,6 +144,7 @@ fn write_all_files(args: &Args, s3_secret: Option<&str>, out: &Path, scratch: &P
     let authority = ClusterCa::create(&out.join("ca"), now)?;
     let signing_keys = gateway::node::create_keys(scratch)?;
     let web_push_key = fanout::push::generate_web_push_key();
+    let invite_code = base16ct::lower::encode_string(&rand::random::<[u8; 12]>());
     for (node, host) in args.nodes() {
         let dir = out.join(node_name(node));
         authority.issue(node, &args.certificate_hosts(Some(host)), lifetime, now, &dir)?;
@@ -154,7 +155,7 @@ fn write_all_files(args: &Args, s3_secret: Option<&str>, out: &Path, scratch: &P
         if let Some(secret) = s3_secret {
             write_file(&dir.join(s3::SECRET_FILE), secret.as_bytes())?;
         }
-        write_file(&dir.join("skein.toml"), args.node_config(node, host).as_bytes())?;
+        write_file(&dir.join("skein.toml"), args.node_config(node, host, &invite_code).as_bytes())?;
         add::record_last_node_id(out, node)?;
     }
     let dir = out.join(GATEWAY);
@@ -195,7 +196,7 @@ impl Args {
         hosts
     }
 
-    fn node_config(&self, node: NodeId, host: &Host) -> String {
+    fn node_config(&self, node: NodeId, host: &Host, invite_code: &str) -> String {
         let name = node_name(node);
         let others = self.hosts.iter().filter(|other| *other != host).map(|other| other.with_port(CLUSTER_PORT));
         format!(
@@ -203,7 +204,9 @@ impl Args {
              data_dir = {data_dir}\n\
              {shards}\
              {client_settings}\n\
-             [auth]\ntoken_key_file = {token_key}\nadmin_key_file = {admin_key}\n\n\
+             [auth]\ntoken_key_file = {token_key}\nadmin_key_file = {admin_key}\n\
+             # Only those who have one of these codes can register. With \"open\", anybody can.\n\
+             registration = \"invite\"\ninvite_codes = [\"{invite_code}\"]\n\n\
              [cluster]\nlisten = \"{cluster}\"\naddress = \"{address}\"\njoin = {join}\n\n\
              [core]\nlisten = \"{core}\"\n\n\
              # Notifications in browsers. `subject` tells push services whom to contact: mailto:NAME@HOST, or a URL.\n\

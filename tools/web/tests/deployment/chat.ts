@@ -35,7 +35,11 @@ async function startChat(browser: Browser, url: string, number: number, problems
     watchForProblems(context, url, problems);
     const user = new User(await context.newPage());
     await user.page.goto(url);
-    await user.button("Create account").click();
+    const account = JSON.stringify({ name, password: `${name}-demo`, invite: process.env.INVITE });
+    const post = async (body: string) =>
+      (await fetch("v1/account.register", { method: "POST", headers: { "content-type": "application/json" }, body }))
+        .status;
+    expect(await user.page.evaluate(post, account)).toBe(200);
     await user.signIn(name);
     await expect(user.page.getByText("No chats yet")).toBeVisible();
     return user;
