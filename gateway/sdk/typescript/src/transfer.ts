@@ -4,6 +4,7 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { checkBytes, checkOptional, checkType, isSet, toUint64, wrongArgument } from "./arguments.js";
 import { SkeinError, fromRefusal, toSkeinError } from "./error.js";
 import type * as proto from "./generated/client_pb.js";
+import { SIGNATURE_BYTES, isPicture, withoutLocation } from "./location.js";
 import type { Operation, Reply, Request } from "./operations.js";
 import { type CancelSignal, throwIfAborted } from "./platform/cancel.js";
 import { isSuccess, request } from "./platform/http.js";
@@ -32,6 +33,8 @@ export interface UploadOptions extends DownloadOptions {
   name?: string | undefined;
   /** The MIME type. Default: that of a `Blob`. */
   type?: string | undefined;
+  /** Whether a photo keeps the metadata that says where it was taken. Default: false. */
+  keepLocation?: boolean | undefined;
 }
 
 export type Content = Blob | Uint8Array<ArrayBuffer>;
@@ -82,16 +85,17 @@ export class Transfers {
   ) {}
 
   /** Uploads a file. An interrupted upload resumes where the media store can tell its offset, and restarts otherwise. */
-  async upload(file: Content, options: Options, id?: UploadId): Promise<bigint> {
+  async upload(original: Content, options: Options, id?: UploadId): Promise<bigint> {
     checkOptions(options);
     const { conversation, signal } = options;
-    const name = options.name ?? (conversation ? nameOf(file) : "");
-    const about = { name, type: options.type ?? typeOf(file), size: BigInt(sizeOf(file)) };
+    const name = options.name ?? (conversation ? nameOf(original) : "");
+    const about = { name, type: options.type ?? typeOf(original), size: BigInt(sizeOf(original)) };
+    const file = options.keepLocation ? original : await removeLocation(original);
     const upload = id ?? { requestId: this.caller.newId(), hasBegun: false };
     if (!conversation || !(await retrying(signal, () => this.cipher.encrypts(conversation)))) {
       return this.#transfer(file, about, options, upload);
     }
-    const plain = file instanceof Uint8Array ? file : new Uint8Array(await file.arrayBuffer());
+    const plain = await bytesOf(file);
     const [secret, sealed] = await this.cipher.encrypt(upload.requestId, plain);
     // The ciphertext is a little longer.
     const onProgress = ({ loaded }: TransferProgress) =>
@@ -182,10 +186,19 @@ export const typeOf = (file: Content): string => (file instanceof Uint8Array ? "
 function checkOptions(options: Options): void {
   checkType(options, "object", "`options`");
   checkOptional(options, { onProgress: "function", rewriteUrl: "function", name: "string", type: "string" });
+  checkOptional(options, { keepLocation: "boolean" });
   if (isSet(options.conversation)) checkBytes(options.conversation, "`conversation`");
   if (isSet(options.signal) && typeof options.signal.addEventListener !== "function") {
     throw wrongArgument("`signal`", "an AbortSignal", options.signal);
   }
+}
+
+async function bytesOf(file: Content): Promise<Uint8Array> {
+  return file instanceof Uint8Array ? file : new Uint8Array(await file.arrayBuffer());
+}
+
+async function removeLocation(file: Content): Promise<Content> {
+  return isPicture(await bytesOf(file.slice(0, SIGNATURE_BYTES))) ? withoutLocation(await bytesOf(file)) : file;
 }
 
 async function hash(file: Content, signal: CancelSignal | undefined): Promise<Uint8Array> {
@@ -193,8 +206,7 @@ async function hash(file: Content, signal: CancelSignal | undefined): Promise<Ui
   for (let offset = 0; offset < sizeOf(file); offset += HASH_STEP_BYTES) {
     if (offset > 0 && file instanceof Uint8Array) await sleep(0);
     throwIfAborted(signal);
-    const piece = file.slice(offset, offset + HASH_STEP_BYTES);
-    state.update(piece instanceof Uint8Array ? piece : new Uint8Array(await piece.arrayBuffer()));
+    state.update(await bytesOf(file.slice(offset, offset + HASH_STEP_BYTES)));
   }
   return state.digest();
 }

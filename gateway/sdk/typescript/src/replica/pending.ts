@@ -33,6 +33,7 @@ export interface PendingFile {
   readonly type: string;
   readonly size: number;
   readonly optional: boolean;
+  readonly keepLocation?: boolean | undefined;
   /** Set once the file is uploaded; 0 if it is optional and was refused. */
   readonly media?: bigint | undefined;
 }

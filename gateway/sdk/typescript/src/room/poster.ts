@@ -66,7 +66,8 @@ export class Poster {
     const uploaded: PendingFile[] = [];
     for (const [index, content] of contents.entries()) {
       const file = files[index] as PendingFile;
-      const options = { conversation: message.conversation, name: file.name, type: file.type, signal };
+      const { name, type, keepLocation } = file;
+      const options = { conversation: message.conversation, name, type, keepLocation, signal };
       const media = await this.transfers.upload(content, options).catch((error: unknown) => {
         if (!file.optional || !(error instanceof SkeinError) || error.temporary) throw error;
         return undefined;

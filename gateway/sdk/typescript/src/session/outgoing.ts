@@ -29,6 +29,8 @@ export interface NewFile {
   type?: string | undefined;
   /** Whether to send the message without this file if it is refused, as for a thumbnail. Default: false. */
   optional?: boolean | undefined;
+  /** Whether a photo keeps the metadata that says where it was taken. Default: false. */
+  keepLocation?: boolean | undefined;
 }
 
 /** A checked message, which has no id yet. */
@@ -53,6 +55,7 @@ export function toDraft(conversation: Uint8Array, message: NewMessage): Draft {
     type: files?.[index]?.type ?? typeOf(content),
     size: sizeOf(content),
     optional: files?.[index]?.optional ?? false,
+    ...(files?.[index]?.keepLocation && { keepLocation: true }),
   });
   const outgoing = toMessage(proto.OutgoingSchema, init, "message");
   // The copy of a streamed message is an ordinary one.
@@ -101,7 +104,7 @@ export function toFields(message: NewMessage): Exclude<NewMessage, string> {
 
 function toContent(file: NewFile, index: number): Content {
   checkType(file, "object", `message.files[${index}]`);
-  checkOptional(file, { name: "string", type: "string", optional: "boolean" });
+  checkOptional(file, { name: "string", type: "string", optional: "boolean", keepLocation: "boolean" });
   // The app may reuse its buffer as soon as the call returns.
   if (file.data instanceof Uint8Array) return new Uint8Array(file.data);
   if (isBlob(file.data)) return file.data;

@@ -124,6 +124,7 @@ export class Uploader {
       conversation: pending.message.conversation,
       name: file.name,
       type: file.type,
+      keepLocation: file.keepLocation,
       signal,
       onProgress,
     };
