@@ -7,7 +7,7 @@
 //! Invariant: if an account cannot be read, it is never treated as having an empty block list. Each caller decides how
 //! to handle the missing list.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -44,9 +44,20 @@ impl BlockedUsers {
     pub fn has(&self, other: UserId) -> bool {
         match self {
             BlockedUsers::Nobody => false,
-            BlockedUsers::Contacts(person) => person.contacts.get(&other).is_some_and(|contact| contact.is_blocked),
+            BlockedUsers::Contacts(person) => person.blocks(other),
             BlockedUsers::Listed(users) => users.binary_search(&other).is_ok(),
         }
+    }
+
+    /// Whether the user has blocked `other` or their owner. Unlike `has`, this covers a bot that is newer than the block
+    /// and has sent the user no request, at the cost of reading its account.
+    pub async fn covers(&self, sequencer: &Sequencer, other: UserId) -> Result<bool, RequestError> {
+        if self.has(other) || self.to_vec().is_empty() {
+            return Ok(self.has(other));
+        }
+        let owner = |state: &StateView<'_>| Some(state.user(other)?.person().bots.bot()?.owner);
+        let owner = sequencer.owner_of(ConversationId::system(other)).look(owner).await?;
+        Ok(owner.is_some_and(|owner| self.has(owner)))
     }
 
     /// The blocked users, in ascending order.
@@ -54,7 +65,8 @@ impl BlockedUsers {
         match self {
             BlockedUsers::Nobody => Vec::new(),
             BlockedUsers::Contacts(person) => {
-                person.contacts.iter().filter(|(_, contact)| contact.is_blocked).map(|(user, _)| *user).collect()
+                let users = person.contacts.iter().filter(|(_, contact)| contact.is_blocked).map(|(user, _)| user);
+                BTreeSet::from_iter(users.chain(person.blocked_bots.keys()).copied()).into_iter().collect()
             }
             BlockedUsers::Listed(users) => users.to_vec(),
         }

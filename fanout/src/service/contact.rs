@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use logstore::id::{ClientMsgId, ConversationId, ConversationName, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::{
-    AccountStatus, Contact, Friendship, News, Profile, SignalBody, StateView, WhoMayWrite, WhoSees,
+    AccountStatus, Contact, Friendship, News, Person, Profile, SignalBody, StateView, WhoMayWrite, WhoSees,
 };
 use sequencer::{Command, ContactChange, FriendStep, MessageName, Outcome, People};
 use skein_model::FIXED_LIMITS;
@@ -127,15 +127,6 @@ impl Relations {
         self.core.filter_with_linearizable_reads(pairs, |(user, _)| ConversationId::system(*user), is_seen).await
     }
 
-    /// Whether `user` has blocked `other`.
-    pub async fn has_blocked(&self, user: UserId, other: UserId) -> Result<bool, RequestError> {
-        let has_blocked = |state: &StateView<'_>| {
-            let person = state.user(user).and_then(|row| row.person.as_ref());
-            person.and_then(|person| person.contacts.get(&other)).is_some_and(|contact| contact.is_blocked)
-        };
-        Ok(self.core.home_shard_of(user).look(has_blocked).await?)
-    }
-
     /// Returns a user's settings for who may message them and who may see their presence.
     pub async fn policy(&self, user: UserId) -> Result<(WhoMayWrite, WhoSees), RequestError> {
         let policy = self.core.home_shard_of(user).read_linearizable(|state| {
@@ -175,6 +166,7 @@ impl Relations {
             if !self.core.account_exists(peer).await? {
                 return Err(no_such_user());
             }
+            self.core.extend_blocks_to(user, &[peer]).await?;
             self.core
                 .check_locally_then_linearizably(self.core.home_shard_of(user), || self.check_friend_limit(user, peer))
                 .await?;
@@ -214,10 +206,11 @@ impl Relations {
         self.set_contact(user, peer, ContactChange::Tag(normalize_tags(tags)?)).await
     }
 
-    /// Blocks or unblocks a peer. The change is in effect when this returns. Blocking also withdraws a pending friend
-    /// request to the peer, who could otherwise still accept it.
+    /// Blocks or unblocks a peer and their bots. The change is in effect when this returns. Blocking also withdraws a
+    /// pending friend request to the peer, who could otherwise still accept it.
     pub async fn block(&self, user: UserId, peer: UserId, block: bool) -> Result<ContactView, RequestError> {
         let contact = self.set_contact(user, peer, ContactChange::Block(block)).await?;
+        self.core.block_bots_like_owner(user, peer).await?;
         if !block || contact.friendship != Friendship::Asked {
             return Ok(contact);
         }
@@ -268,8 +261,9 @@ impl Relations {
     async fn read_contact(&self, user: UserId, peer: UserId) -> Result<ContactView, RequestError> {
         let home = self.core.home_shard_of(user);
         let seen = home.read_linearizable(|state| {
-            let contact = state.user(user)?.person().contacts.get(&peer).cloned().unwrap_or_default();
-            Some(build_contact_view(peer, &contact, state.time()))
+            let person = state.user(user)?.person();
+            let contact = person.contacts.get(&peer).cloned().unwrap_or_default();
+            Some(build_contact_view(person, peer, &contact, state.time()))
         });
         seen.await?.ok_or_else(no_such_user)
     }
@@ -303,6 +297,7 @@ impl Relations {
             let (kind, .., asked) = body.header_fields(&body.encode());
             return self.core.original_seq_id_if_retry(sent, kind, async |_| Ok(Some(asked)), fault).await;
         }
+        self.core.extend_blocks_to(from, &[to]).await?;
         let signal = Command::People(Box::new(People::Signal { to, from, request, name, content }));
         match self.core.execute(self.core.home_shard_of(to), signal).await? {
             Outcome::Sent(stored) => Ok(stored.seq),
@@ -321,9 +316,9 @@ impl Relations {
     pub async fn open_requests(&self, user: UserId) -> Result<u32, RequestError> {
         let now = self.core.home_shard_of(user).now();
         let open = |state: &StateView<'_>| {
-            let row = state.user(user)?;
-            let waits = |contact: &&Contact| !contact.is_blocked && contact.friendship_at(now) == Friendship::Invited;
-            Some(row.person().contacts.values().filter(waits).count() as u32)
+            let person = state.user(user)?.person();
+            let waits = |peer: &&UserId| person.friendship(**peer, now) == Friendship::Invited && !person.blocks(**peer);
+            Some(person.contacts.keys().filter(waits).count() as u32)
         };
         Ok(self.core.home_shard_of(user).read_linearizable(open).await?.unwrap_or_default())
     }
@@ -339,7 +334,7 @@ impl Relations {
     /// Checks that the peer is below the limit on pending friend requests.
     async fn check_pending_request_limit(&self, user: UserId, peer: UserId) -> Result<(), RequestError> {
         let has_place =
-            |state: &StateView<'_>| state.user(peer).is_none_or(|row| row.person().has_place_for(user, state.time()));
+            |state: &StateView<'_>| state.user(peer).is_none_or(|row| row.person().has_place_for(user, state.time(), state.level()));
         let has_place = self.core.home_shard_of(peer).look(has_place).await?;
         let full = || RequestError::new(Code::LimitReached, "this user has too many pending friend requests");
         has_place.then_some(()).ok_or_else(full)
@@ -420,16 +415,16 @@ fn build_contact_page(
         let Some((peer, contact)) = rest.next() else { break };
         let tags = contact.tags.iter().map(|tag| tag.len() + 2).sum::<usize>();
         bytes += CONTACT_OVERHEAD_BYTES + contact.remark.len() + contact.greeting.len() + tags;
-        contacts.push(build_contact_view(*peer, contact, now));
+        contacts.push(build_contact_view(person, *peer, contact, now));
     }
     let next_after = rest.next().and(contacts.last()).map(|last| last.user);
     Some(ContactPage { contacts, next_after, as_of: state.applied(), is_whole })
 }
 
 /// Builds the user's view of a contact. Friend requests from blocked users are hidden.
-fn build_contact_view(user: UserId, contact: &Contact, now: TimeMs) -> ContactView {
+fn build_contact_view(person: &Person, user: UserId, contact: &Contact, now: TimeMs) -> ContactView {
     let friendship = match contact.friendship_at(now) {
-        Friendship::Invited if contact.is_blocked => Friendship::Nothing,
+        Friendship::Invited if person.blocks(user) => Friendship::Nothing,
         friendship => friendship,
     };
     let is_request = matches!(friendship, Friendship::Asked | Friendship::Invited);

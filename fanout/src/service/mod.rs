@@ -31,6 +31,7 @@ use crate::{Code, Limits, RequestError, query};
 mod account;
 mod audit;
 mod backend;
+mod blocked_bots;
 mod bot;
 mod call;
 mod catch_up;

@@ -69,6 +69,8 @@ impl OpenDirectCache {
         if self.unopened_directs(core, std::iter::once(id)).await?.is_empty() {
             return Ok(());
         }
+        core.extend_blocks_to(user, &[peer]).await?;
+        core.extend_blocks_to(peer, &[user]).await?;
         core.execute(core.home_shard_of(user), Command::OpenDirect { initiator: user, peer }).await?;
         // Both users exist, so the conversation will open. Its state may still say "no such user", from an attempt made
         // before the other user's account was created. Ignore that result and keep waiting.

@@ -78,6 +78,7 @@ impl Groups {
             None => self.admins_to_notify(group, known.member_count).await?,
             Some(_) => Vec::new(),
         };
+        self.core.extend_blocks_to(user, &admins).await?;
         self.propose_invitation_or_join_request(join_request(user, group, request, admins))
             .await
             .map(|seq| (seq, false))

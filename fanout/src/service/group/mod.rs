@@ -260,6 +260,7 @@ impl Groups {
     /// The error does not reveal whether the cause is a block.
     async fn check_actor_may_add(&self, actor: UserId, users: &[UserId]) -> Result<(), RequestError> {
         self.check_users_per_change(users.len())?;
+        self.core.extend_blocks_to(actor, users).await?;
         let refuses = |state: &StateView<'_>, user: UserId| {
             user != actor && actor != SYSTEM_USER && state.user(user).is_some_and(|row| !row.person().admits(actor))
         };

@@ -5,6 +5,7 @@
 //! since been read, hidden or recalled, or the user has muted or left the conversation or blocked the sender. An edited
 //! message is shown in its current form. A streamed message counts from the record that ends its stream.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use logstore::BodyPlace;
@@ -140,7 +141,11 @@ impl PushDecider {
         let why = if records.is_empty() { SkipReason::Removed } else { SkipReason::NotHis };
         let unreadable = || RequestError::new(Code::Unavailable, "cannot read the user's block list");
         let blocks = BlockedUsers::load(&self.sequencer, user).await.ok_or_else(unreadable)?;
-        records.retain(|record| !blocks.has(record.head.sender));
+        for sender in BTreeSet::from_iter(records.iter().map(|record| record.head.sender)) {
+            if blocks.covers(&self.sequencer, sender).await? {
+                records.retain(|record| record.head.sender != sender);
+            }
+        }
         while let Some(record) = records.pop() {
             // A streamed message may be older than the records that `seen` covers.
             let seq = record.head.seq;

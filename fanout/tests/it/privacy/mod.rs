@@ -1,6 +1,7 @@
 //! Tests what must stay hidden from former members, from blocked users, and from the peer of a 1:1 conversation that
 //! has no message yet.
 
+mod blocked_bots;
 mod blocks;
 mod empty_direct;
 mod former_members;
@@ -18,6 +19,12 @@ async fn upgrade_to_format_level_3(world: &World) {
             assert_eq!(shard.execute(Command::Level(level)).await.unwrap(), Outcome::Done);
         }
     }
+}
+
+async fn world_at_newest_level() -> World {
+    let world = World::new().await;
+    world.sequencer.upgrade_shard_formats(Level::NEWEST).await.unwrap();
+    world
 }
 
 /// Returns a user's summary of a conversation, and checks that their conversation list and a subscription response

@@ -115,6 +115,20 @@ pub enum People {
         /// The change.
         change: ContactChange,
     },
+    /// Makes a user's block of `owner`, or its end, apply to the owner's bots. Does nothing if `is_blocked` is out of
+    /// date, because the request that changed the block sends a command of its own.
+    BlockBots {
+        /// The account.
+        user: UserId,
+        /// The owner of the bots.
+        owner: UserId,
+        /// Whether the user had blocked the owner when the two lists were made.
+        is_blocked: bool,
+        /// The bots to block.
+        added: Vec<UserId>,
+        /// The bots that are no longer blocked with their owner.
+        removed: Vec<UserId>,
+    },
     /// Changes a friendship. Applied on the account shard of whichever of the two users has the lower id.
     Befriend {
         /// The acting user.
@@ -159,6 +173,9 @@ layouts! {
     since EIGHTH {
         212 => People::RehashPassword { user, password_phc, old };
         220 => People::UseSession { user, credential, follows, device };
+    }
+    since TWELFTH {
+        133 => People::BlockBots { user, owner, is_blocked, added, removed };
     }
 }
 

@@ -41,7 +41,7 @@ impl ShardState {
             // their contacts.
             Friendship::Nothing => {}
             _ if !row.is_there() => return Err(Refusal::NoSuchUser),
-            becomes if !person.contact_limits_allow(high, becomes, now) => return Err(Refusal::LimitReached),
+            becomes if !person.contact_limits_allow(high, becomes, now, self.level()) => return Err(Refusal::LimitReached),
             _ => {}
         }
         self.check_room(self.target(ConversationId::system(high))?)?;
@@ -103,10 +103,11 @@ impl ShardState {
         if before == becomes {
             return;
         }
-        if becomes != Friendship::Nothing && !person.contact_limits_allow(peer, becomes, now) {
+        if becomes != Friendship::Nothing && !person.contact_limits_allow(peer, becomes, now, self.level()) {
             let decided = Befriended { user: peer, peer: user, by, news, greeting: String::new() };
             return self.emit(ConversationId::system(peer), Effect::BefriendedInVain(Box::new(decided)), out);
         }
+        let is_hidden = by == peer && person.blocks(peer);
         let person =
             self.tables.users.get_mut(&user).expect("the user row exists, because it was just read").person_mut();
         let Some(contact) = person.contact_mut(peer, now, out.index) else { return };
@@ -114,7 +115,7 @@ impl ShardState {
         if becomes == Friendship::Nothing {
             contact.clear_friend_settings();
         }
-        if !(contact.is_blocked && by == peer) {
+        if !is_hidden {
             self.notify(user, news, (by, peer), greeting, out);
         }
         if before == Friendship::Friends || becomes == Friendship::Friends {

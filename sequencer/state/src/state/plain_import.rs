@@ -97,7 +97,7 @@ impl ShardState {
             return Err(Refusal::NoSuchUser);
         }
         let now = self.own.time;
-        if !self.account(user)?.person().contact_limits_allow(peer, Friendship::Friends, now) {
+        if !self.account(user)?.person().contact_limits_allow(peer, Friendship::Friends, now, self.level()) {
             return Err(Refusal::LimitReached);
         }
         self.check_room(self.target(ConversationId::direct(user, peer))?)?;

@@ -302,6 +302,9 @@ impl UserRow {
 
     /// The format level that is needed to store this row.
     pub(crate) fn level(&self) -> Level {
+        if !self.person().blocked_bots.is_empty() {
+            return Level::TWELFTH;
+        }
         if self.access.is_some() { Level::EIGHTH } else { Level::FIRST }
     }
 

@@ -6,14 +6,16 @@
 //! the device is told so.
 
 use std::collections::BTreeMap;
+use std::hash::{Hash, Hasher};
 
 use logstore::id::{LogIndex, TimeMs, UserId};
 use skein_model::{FIXED_LIMITS, Friendship, WhoMayWrite, WhoSees};
 
+use crate::Level;
 use crate::row::{Bots, UserRow};
 
 /// An account's optional data. Accounts with only default values do not store it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Person {
     /// Whether the account may be used.
     pub standing: AccountStatus,
@@ -29,6 +31,19 @@ pub struct Person {
     pub forgotten: LogIndex,
     /// The bots that this account owns, or its owner and API keys if it is a bot itself.
     pub bots: Bots,
+    /// The bots that are blocked because their owners are, each with its owner. Empty below format level 12.
+    pub blocked_bots: BTreeMap<UserId, UserId>,
+}
+
+/// A value without `blocked_bots` hashes as it does in releases that lack the field.
+impl Hash for Person {
+    fn hash<H: Hasher>(&self, hasher: &mut H) {
+        let Person { standing, policy, seen_by, profile, contacts, forgotten, bots, blocked_bots } = self;
+        (standing, policy, seen_by, profile, contacts, forgotten, bots).hash(hasher);
+        if !blocked_bots.is_empty() {
+            blocked_bots.hash(hasher);
+        }
+    }
 }
 
 /// An account's status.
@@ -150,6 +165,13 @@ impl Person {
     /// Maximum pending incoming friend requests, so that strangers cannot fill a user's contact list and leave no room
     /// for friends.
     pub const INVITED_MAX: usize = FIXED_LIMITS.friend_requests;
+    /// Maximum number of bots that are blocked with their owners. They add 160 KB to the row.
+    pub const BLOCKED_BOTS_MAX: usize = 10_000;
+
+    /// Whether this user has blocked `peer`, or the owner of the bot `peer`.
+    pub fn blocks(&self, peer: UserId) -> bool {
+        self.contacts.get(&peer).is_some_and(|contact| contact.is_blocked) || self.blocked_bots.contains_key(&peer)
+    }
 
     /// Whether `peer` may send messages to this user.
     pub fn admits(&self, peer: UserId) -> bool {
@@ -176,7 +198,7 @@ impl Person {
     }
 
     fn exists_and_does_not_block(&self, peer: UserId) -> bool {
-        self.standing.is_there() && !self.contacts.get(&peer).is_some_and(|contact| contact.is_blocked)
+        self.standing.is_there() && !self.blocks(peer)
     }
 
     /// The friendship state with `peer`, including pending requests.
@@ -185,19 +207,22 @@ impl Person {
     }
 
     /// Whether this user's contact list has room for the entry that a friend request from `asker` would create.
-    pub fn has_place_for(&self, asker: UserId, now: TimeMs) -> bool {
+    pub fn has_place_for(&self, asker: UserId, now: TimeMs, level: Level) -> bool {
         match self.friendship(asker, now) {
-            Friendship::Nothing => self.contact_limits_allow(asker, Friendship::Invited, now),
-            Friendship::Asked => self.contact_limits_allow(asker, Friendship::Friends, now),
+            Friendship::Nothing => self.contact_limits_allow(asker, Friendship::Invited, now, level),
+            Friendship::Asked => self.contact_limits_allow(asker, Friendship::Friends, now, level),
             Friendship::Invited | Friendship::Friends => true,
         }
     }
 
-    /// Whether this user's contact limits allow the friendship state with `peer` to change to `becomes`.
-    pub(crate) fn contact_limits_allow(&self, peer: UserId, becomes: Friendship, now: TimeMs) -> bool {
+    /// Whether this user's contact limits allow the friendship state with `peer` to change to `becomes`. From
+    /// format level 12, the requests of blocked users do not count.
+    pub(crate) fn contact_limits_allow(&self, peer: UserId, becomes: Friendship, now: TimeMs, level: Level) -> bool {
         let is_full = || self.contacts.values().filter(|contact| !contact.is_blank(now)).count() >= Self::CONTACTS_MAX;
-        let invited = |contact: &&Contact| contact.friendship_at(now) == Friendship::Invited;
-        let is_crowded = || self.contacts.values().filter(invited).count() >= Self::INVITED_MAX;
+        let counts = |(asker, contact): &(&UserId, &Contact)| {
+            contact.friendship_at(now) == Friendship::Invited && (level < Level::TWELFTH || !self.blocks(**asker))
+        };
+        let is_crowded = || self.contacts.iter().filter(counts).count() >= Self::INVITED_MAX;
         let is_known = self.contacts.get(&peer).is_some_and(|contact| !contact.is_blank(now));
         (is_known || self.contacts.len() < Self::CONTACTS_MAX || !is_full())
             && !(becomes == Friendship::Invited && is_crowded())
@@ -231,7 +256,8 @@ impl Person {
             let tags = contact.tags.iter().map(|tag| size_of_val(tag) + tag.len()).sum::<usize>();
             size_of::<(UserId, Contact)>() + contact.remark.len() + contact.greeting.len() + tags
         };
-        self.profile.len() + self.contacts.values().map(contact).sum::<usize>() + self.bots.heap_bytes()
+        let bots = self.bots.heap_bytes() + self.blocked_bots.len() * size_of::<(UserId, UserId)>();
+        self.profile.len() + self.contacts.values().map(contact).sum::<usize>() + bots
     }
 }
 
@@ -244,6 +270,7 @@ static DEFAULT_PERSON: Person = Person {
     contacts: BTreeMap::new(),
     forgotten: LogIndex(0),
     bots: Bots::Nothing,
+    blocked_bots: BTreeMap::new(),
 };
 
 impl UserRow {

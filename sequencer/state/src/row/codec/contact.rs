@@ -14,6 +14,8 @@ use crate::row::{AccountStatus, Bots, Contact, Friendship, Person, Profile, WhoM
 /// Flag in the privacy settings byte, above the bits for write policy and presence visibility. If it is set, the
 /// account's bot data follows the other fields.
 const HAS_BOTS: u8 = 1 << 4;
+/// Flag in the same byte (level 12). If it is set, the list of blocked bots comes last.
+const HAS_BLOCKED_BOTS: u8 = 1 << 5;
 /// Flags in the byte that stores a contact's friendship state. `STARRED` marks a starred contact. `TAGGED` means that a
 /// list of tags follows the contact's other fields.
 const STARRED: u8 = 4;
@@ -24,7 +26,8 @@ const TAGGED: u8 = 8;
 pub(super) fn put_person(out: &mut impl Sink, person: &Person) {
     out.field(&person.standing);
     let has_bots = if person.bots == Bots::Nothing { 0 } else { HAS_BOTS };
-    out.u8(person.policy.tag() | (person.seen_by.tag() << 2) | has_bots);
+    let has_blocked_bots = if person.blocked_bots.is_empty() { 0 } else { HAS_BLOCKED_BOTS };
+    out.u8(person.policy.tag() | (person.seen_by.tag() << 2) | has_bots | has_blocked_bots);
     out.field(&person.profile);
     out.u64(person.forgotten.0);
     out.count(person.contacts.len());
@@ -33,19 +36,37 @@ pub(super) fn put_person(out: &mut impl Sink, person: &Person) {
         put_contact(out, contact);
     }
     put_bots(out, &person.bots);
+    if has_blocked_bots != 0 {
+        out.count(person.blocked_bots.len());
+        for (bot, owner) in &person.blocked_bots {
+            out.u64(bot.0);
+            out.u64(owner.0);
+        }
+    }
 }
 
 /// Decodes the `Person` part of a user's row: the account status, privacy settings, profile and contacts.
 pub(super) fn read_person(f: &mut Fields<'_>) -> Result<Person, Malformed> {
     let (standing, others) = (f.field()?, f.u8()?);
-    let (policy, seen_by) = (decode_packed_tag(f, others & 3)?, decode_packed_tag(f, (others & !HAS_BOTS) >> 2)?);
+    let policy = decode_packed_tag(f, others & 3)?;
+    let seen_by = decode_packed_tag(f, (others & !(HAS_BOTS | HAS_BLOCKED_BOTS)) >> 2)?;
     let (profile, forgotten) = (f.field()?, LogIndex(f.u64()?));
     let contacts = f.list(34, |f| Ok((UserId(f.u64()?), read_contact(f)?)))?;
     if !contacts.windows(2).all(|pair| pair[0].0 < pair[1].0) || contacts.len() > Person::CONTACTS_MAX {
         return f.expected("contacts in ascending order");
     }
     let bots = if others & HAS_BOTS == 0 { Bots::Nothing } else { read_bots(f)? };
-    Ok(Person { standing, policy, seen_by, profile, forgotten, contacts: BTreeMap::from_iter(contacts), bots })
+    let blocked_bots = if others & HAS_BLOCKED_BOTS == 0 { BTreeMap::new() } else { read_blocked_bots(f)? };
+    let contacts = BTreeMap::from_iter(contacts);
+    Ok(Person { standing, policy, seen_by, profile, forgotten, contacts, bots, blocked_bots })
+}
+
+fn read_blocked_bots(f: &mut Fields<'_>) -> Result<BTreeMap<UserId, UserId>, Malformed> {
+    let bots = f.list(16, |f| Ok((UserId(f.u64()?), UserId(f.u64()?))))?;
+    if !(1..=Person::BLOCKED_BOTS_MAX).contains(&bots.len()) || !bots.is_sorted_by(|one, next| one.0 < next.0) {
+        return f.expected("at least one blocked bot, in ascending order");
+    }
+    Ok(BTreeMap::from_iter(bots))
 }
 
 impl Person {

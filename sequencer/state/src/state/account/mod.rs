@@ -13,6 +13,7 @@
 //!
 //! Invariant: a name belongs to one account at a time.
 
+mod blocked_bots;
 mod external_id;
 pub(super) mod redaction;
 mod session;

@@ -36,6 +36,9 @@ impl ShardState {
             People::Grant { user, peers } => self.resend_direct_chat_permissions(user, &peers, out),
             People::Granted { user, upto } => self.finish_permission_update(user, upto),
             People::SetContact { user, peer, change } => self.set_contact(user, peer, change, out),
+            People::BlockBots { user, owner, is_blocked, added, removed } => {
+                self.block_bots(user, (owner, is_blocked), &added, &removed, out)
+            }
             People::Befriend { user, peer, step } => self.apply_friendship_command(user, peer, step, out),
             People::Signal { to, from, request, name, content } => {
                 self.send_application_signal(to, from, request, name, content, out)

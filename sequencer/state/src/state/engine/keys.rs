@@ -308,6 +308,7 @@ fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
         People::RehashPassword { user, .. } => touch(Key::User(*user)),
         People::Granted { .. } => {}
         People::SetContact { user, peer, .. } => keys_of_user(*user, &[*peer], touch),
+        People::BlockBots { user, added, removed, .. } => keys_of_user(*user, &[&added[..], removed].concat(), touch),
         People::Befriend { user, peer, .. } => keys_of_user(*user.min(peer), &[*user.max(peer)], touch),
     }
 }

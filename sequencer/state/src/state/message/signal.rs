@@ -116,7 +116,7 @@ impl ShardState {
         let (id, content) = (self.next_signal_id(out), Bytes::copy_from_slice(&group.to_bytes()));
         let hears = |person: &Person| match news {
             News::InvitedToGroup => person.admits(by),
-            _ => person.contacts.get(&by).is_none_or(|contact| !contact.is_blocked),
+            _ => !person.blocks(by),
         };
         if self.account(user).is_ok_and(|row| hears(row.person())) {
             let body = SignalBody { news, from: by, id, about: UserId(0), text: name, content };

@@ -4,7 +4,7 @@ use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use skein_state::state::{AccountStatus, Contact, Friendship, News, Person, SignalBody, WhoMayWrite, WhoSees};
 use skein_state::{
-    Applied, Command, ContactChange, CursorMove, FriendStep, GroupEdited, GroupSet, Joining, Outcome, People, Refusal,
+    Applied, Command, ContactChange, CursorMove, FriendStep, GroupEdited, GroupSet, Joining, Level, Outcome, People, Refusal,
     Sessions,
 };
 
@@ -495,4 +495,46 @@ fn a_full_contact_list_refuses_new_contacts_and_drops_empty_entries() {
     let person = log.state.user(a).unwrap().person();
     assert_eq!((person.contacts.len(), person.forgotten), (Person::CONTACTS_MAX, log.state.applied()));
     assert!(!person.contacts.contains_key(&first));
+}
+
+#[test]
+fn from_level_12_the_requests_of_blocked_users_leave_room_for_others() {
+    for (level, expected) in [(Level::ELEVENTH, Friendship::Nothing), (Level::TWELFTH, Friendship::Invited)] {
+        let mut cluster = Cluster::new(1);
+        cluster.logs[0].upgrade(level);
+        let (a, b) = (cluster.account("ada"), cluster.account("bob"));
+        let (a, b) = (a.min(b), a.max(b));
+        let ask = |n| people_command(People::Befriend { user: UserId(b.0 + n), peer: b, step: friend_request() });
+        cluster.logs[0].apply(&Vec::from_iter((1..=Person::INVITED_MAX as u64).map(ask)));
+        assert_eq!(cluster.logs[0].one(block_command(b, UserId(b.0 + 1), true)), Outcome::Done);
+        cluster.apply_friend_step(a, b, friend_request());
+        cluster.settle();
+        assert_eq!(cluster.friendship(b, a), expected);
+    }
+}
+
+#[test]
+fn bots_are_blocked_and_unblocked_only_as_their_owner_is() {
+    let mut cluster = Cluster::new(4);
+    cluster.logs.iter_mut().for_each(|log| log.upgrade(Level::TWELFTH));
+    let (user, owner, bot) = (cluster.account("ada"), cluster.account("bob"), cluster.account("bot"));
+    cluster.open_direct_conversation(bot, user);
+    let bots = |is_blocked| {
+        let (added, removed) = if is_blocked { (vec![bot], vec![]) } else { (vec![], vec![bot]) };
+        people_command(People::BlockBots { user, owner, is_blocked, added, removed })
+    };
+    let steps = [
+        (bots(true), true),
+        (block_command(user, owner, true), true),
+        (bots(true), false),
+        (bots(false), false),
+        (block_command(user, owner, false), false),
+        (bots(false), true),
+    ];
+    for (n, (command, may_write)) in (1..).zip(steps) {
+        assert_eq!(cluster.home(user).one(command), Outcome::Done);
+        cluster.settle();
+        assert_eq!(matches!(cluster.send_direct(bot, user, n), Outcome::Sent(_)), may_write, "step {n}");
+    }
+    assert_replay_gives_same_state(&cluster);
 }

@@ -335,8 +335,10 @@ fn any_person() -> impl Strategy<Value = Person> {
     );
     let contacts = proptest::collection::btree_map(any_user_id(), contact, 0..4);
     let profile = ("[a-z]{0,4}", "[a-z]{0,4}", "[a-z]{0,4}", "[a-z]{0,4}");
-    (any_account_status(), (0..3usize, 0..3usize), profile, contacts, any::<u64>(), bots()).prop_map(
-        |(standing, (policy, seen_by), (nickname, avatar, bio, extra), contacts, forgotten, bots)| Person {
+    let bots = (bots(), proptest::collection::btree_map(any_user_id(), any_user_id(), 0..3));
+    (any_account_status(), (0..3usize, 0..3usize), profile, contacts, any::<u64>(), bots).prop_map(
+        |(standing, (policy, seen_by), (nickname, avatar, bio, extra), contacts, forgotten, (bots, blocked_bots))| Person {
+            blocked_bots,
             standing,
             policy: [WhoMayWrite::Everyone, WhoMayWrite::Friends, WhoMayWrite::Nobody][policy],
             seen_by: [WhoSees::WhoMayWrite, WhoSees::Friends, WhoSees::Nobody][seen_by],
@@ -693,6 +695,14 @@ fn presence_visibility_uses_bits_that_old_rows_leave_zero() {
     let said = |policy, seen_by| Person { policy, seen_by, ..Person::default() }.encode()[1];
     assert_eq!(said(WhoMayWrite::Nobody, WhoSees::WhoMayWrite), 2);
     assert_eq!(said(WhoMayWrite::Friends, WhoSees::Nobody), 9);
+}
+
+#[test]
+fn blocked_bots_follow_the_other_fields_of_an_account() {
+    let mut expected = Person::default().encode().to_vec();
+    expected[1] = 32;
+    expected.extend([&1u32.to_le_bytes()[..], &7u64.to_le_bytes(), &9u64.to_le_bytes()].concat());
+    assert_eq!(Person { blocked_bots: [(UserId(7), UserId(9))].into(), ..Person::default() }.encode(), expected);
 }
 
 #[test]
