@@ -9,8 +9,28 @@ use logstore::id::{ConversationId, UserId};
 use sequencer::state::StateView;
 use sequencer::{Level, People};
 
-use super::{ServiceContext, is_user_id};
+use super::{Relations, ServiceContext, is_user_id};
 use crate::RequestError;
+
+impl Relations {
+    /// Brings these users' blocked bots up to date. This finds the bots that have sent them no request since the block,
+    /// and completes a block that was interrupted, imported or made below format level 12.
+    pub async fn refresh_blocked_bots(&self, users: &[UserId]) -> Result<(), RequestError> {
+        if self.core.sequencer.level() < Level::TWELFTH || self.core.sequencer.is_read_only() {
+            return Ok(());
+        }
+        for &user in users {
+            for owner in self.core.owners_with_outdated_bots(user).await? {
+                match self.core.block_bots_like_owner(user, owner).await {
+                    Err(fault) if fault.is_of_the_moment() => return Err(fault),
+                    Err(fault) => tracing::debug!(%user, %fault, "cannot extend a block to bots"),
+                    Ok(()) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}
 
 impl ServiceContext {
     /// If `actor` is a bot, makes those of `users` block it who have blocked its owner.
@@ -48,12 +68,10 @@ impl ServiceContext {
         self.wait_for_effects(ConversationId::system(user), &directs).await
     }
 
-    /// Brings the blocked bots of `user` up to date. This finds the bots that have sent them no request since the block,
-    /// and completes a block that was interrupted, imported or made below format level 12.
-    pub(super) async fn refresh_blocked_bots(&self, user: UserId) -> Result<(), RequestError> {
-        let Some(person) = self.home_shard_of(user).look(|state| state.user(user)?.person.clone()).await? else {
-            return Ok(());
-        };
+    /// The users whom `user` has blocked without all their bots, or has unblocked without them.
+    async fn owners_with_outdated_bots(&self, user: UserId) -> Result<BTreeSet<UserId>, RequestError> {
+        let person = self.home_shard_of(user).look(|state| state.user(user)?.person.clone()).await?;
+        let Some(person) = person else { return Ok(BTreeSet::new()) };
         let blocked = Vec::from_iter(person.contacts.iter().filter(|(_, one)| one.is_blocked).map(|(peer, _)| *peer));
         let owns_new_bot = |state: &StateView<'_>, owner: UserId| {
             let owned = state.user(owner)?.person().bots.owned();
@@ -61,10 +79,7 @@ impl ServiceContext {
         };
         let mut owners = BTreeSet::from_iter(self.map_users_on_home_shards(&blocked, owns_new_bot).await?);
         owners.extend(person.blocked_bots.values().filter(|owner| !person.blocks(**owner)));
-        for owner in owners {
-            self.block_bots_like_owner(user, owner).await?;
-        }
-        Ok(())
+        Ok(owners)
     }
 
     /// The bots of `owner`, without `except`.

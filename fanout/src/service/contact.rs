@@ -26,7 +26,7 @@ use crate::{Code, RequestError};
 
 /// The service for relationships between users.
 pub struct Relations {
-    core: Arc<ServiceContext>,
+    pub(super) core: Arc<ServiceContext>,
 }
 
 /// A user's public information, such as their id and account name.
@@ -317,7 +317,8 @@ impl Relations {
         let now = self.core.home_shard_of(user).now();
         let open = |state: &StateView<'_>| {
             let person = state.user(user)?.person();
-            let waits = |peer: &&UserId| person.friendship(**peer, now) == Friendship::Invited && !person.blocks(**peer);
+            let waits =
+                |peer: &&UserId| person.friendship(**peer, now) == Friendship::Invited && !person.blocks(**peer);
             Some(person.contacts.keys().filter(waits).count() as u32)
         };
         Ok(self.core.home_shard_of(user).read_linearizable(open).await?.unwrap_or_default())
@@ -333,8 +334,9 @@ impl Relations {
 
     /// Checks that the peer is below the limit on pending friend requests.
     async fn check_pending_request_limit(&self, user: UserId, peer: UserId) -> Result<(), RequestError> {
-        let has_place =
-            |state: &StateView<'_>| state.user(peer).is_none_or(|row| row.person().has_place_for(user, state.time(), state.level()));
+        let has_place = |state: &StateView<'_>| {
+            state.user(peer).is_none_or(|row| row.person().has_place_for(user, state.time(), state.level()))
+        };
         let has_place = self.core.home_shard_of(peer).look(has_place).await?;
         let full = || RequestError::new(Code::LimitReached, "this user has too many pending friend requests");
         has_place.then_some(()).ok_or_else(full)

@@ -43,6 +43,7 @@ mod explain;
 mod group;
 mod import;
 mod keys;
+mod last_seen;
 mod media;
 mod member;
 mod message;

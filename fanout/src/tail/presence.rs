@@ -64,6 +64,8 @@ struct PresenceState {
     /// This table knows the last-seen time of every user who disconnected after this time. Earlier disconnects may be
     /// unknown.
     since: TimeMs,
+    /// The users who connected or disconnected before this time have had their last-seen time stored.
+    saved: TimeMs,
 }
 
 impl Presences {
@@ -133,6 +135,20 @@ impl Presences {
         let standing = known.devices.get(&user).into_iter().flatten().map(|device| device.presence_status()).max();
         let last_seen = known.gone.get(&user).copied().unwrap_or_default();
         Presence { user, standing: standing.unwrap_or_default(), last_seen }
+    }
+
+    /// Returns the last-seen times of the users who have connected or disconnected since [`Presences::mark_saved`].
+    /// `with_all_connected` adds those who have been connected for longer.
+    pub fn unsaved(&self, with_all_connected: bool, now: TimeMs) -> Vec<(UserId, TimeMs)> {
+        let PresenceState { devices, gone, saved, .. } = &*self.0.lock();
+        let is_due = |devices: &[Arc<Device>]| with_all_connected || devices.iter().any(|one| one.since >= *saved);
+        let connected = devices.iter().filter(|(_, devices)| is_due(devices)).map(|(user, _)| (*user, now));
+        connected.chain(gone.iter().filter(|(_, at)| **at >= *saved).map(|(user, at)| (*user, *at))).collect()
+    }
+
+    /// Notes that the times which [`Presences::unsaved`] returned at `now` are stored.
+    pub fn mark_saved(&self, now: TimeMs) {
+        self.0.lock().saved = now;
     }
 
     /// Locks and returns the presence subscriptions (watches). No other method may be called while the guard is held.
@@ -209,6 +225,20 @@ mod tests {
         presences.go(ANN, GatewayId(1), ConnectionId(1), TimeMs(9));
         assert_eq!(presences.of(ANN), Presence { user: ANN, standing: PresenceStatus::Offline, last_seen: TimeMs(9) });
         assert!(presences.devices_of(ANN).is_empty());
+    }
+
+    #[test]
+    fn a_last_seen_time_is_unsaved_after_each_connect_and_disconnect() {
+        let presences = Presences::default();
+        presences.come(ANN, device(1, 1));
+        assert_eq!(presences.unsaved(false, TimeMs(5)), [(ANN, TimeMs(5))]);
+        presences.mark_saved(TimeMs(5));
+        assert_eq!(presences.unsaved(false, TimeMs(6)), []);
+        assert_eq!(presences.unsaved(true, TimeMs(6)), [(ANN, TimeMs(6))]);
+        presences.go(ANN, GatewayId(1), ConnectionId(1), TimeMs(7));
+        assert_eq!(presences.unsaved(false, TimeMs(8)), [(ANN, TimeMs(7))]);
+        presences.mark_saved(TimeMs(8));
+        assert_eq!(presences.unsaved(true, TimeMs(9)), []);
     }
 
     #[test]

@@ -44,7 +44,10 @@ use self::webhooks::WebhookClients;
 use crate::auth::{RegistrationPolicy, Verifier};
 use crate::backend::combined::{CombinedCore, NodeLinks};
 use crate::backend::handlers::cluster::serve_peers;
-use crate::backend::handlers::{ClusterPresence, maintain_watches, publish_presence_changes};
+use crate::backend::handlers::{
+    ClusterPresence, maintain_watches, publish_presence_changes, save_last_seen_at_shutdown,
+    save_last_seen_periodically,
+};
 use crate::backend::link::LinkServer;
 use crate::backend::local::about::NodeInfo;
 use crate::backend::local::{LocalCore, auditor, call_access, last_backup};
@@ -316,7 +319,8 @@ impl Node {
     async fn stop(self) -> DirectoryLock {
         let Node { components, http_server, accepting, lock, .. } = self;
         let drain_others = |limit| OptionFuture::from(components.gateways.as_ref().map(|others| others.drain(limit)));
-        http_server.drain(|limit| join(components.gateway.drain(limit), drain_others(limit))).await;
+        let drained = http_server.drain(|limit| join(components.gateway.drain(limit), drain_others(limit)));
+        join(Box::pin(save_last_seen_at_shutdown(&components.backend)), drained).await;
         components.links.stop_serving();
         auditor::store_summaries(&components.backend).await;
         components.services.receipts.flush().await;
@@ -401,6 +405,7 @@ impl PreparedNode {
         serve_backup_uploads(&self.config, &sequencer);
         tokio::spawn(publish_presence_changes(Arc::downgrade(&core)));
         tokio::spawn(maintain_watches(Arc::downgrade(&core)));
+        self.http_server.spawn_until_closed(save_last_seen_periodically(Arc::downgrade(&core)));
         let backend = Arc::downgrade(&core);
         tokio::spawn(auditor::store_summaries_periodically(backend.clone()));
         // A trial has old members, and may be configured with the real cluster's LiveKit.

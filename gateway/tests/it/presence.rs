@@ -13,9 +13,10 @@ use gateway::wire::frame::FLAG_ERROR;
 use gateway::wire::operation::Operation;
 use gateway::wire::proto;
 use prost::Message;
+use skein_test_support::wait_for;
 
 use crate::placed_presence::type_until_told;
-use crate::raw::{Raw, create_group, hello, new_id, open, register, start_with, text_message, texts};
+use crate::raw::{Raw, befriend, create_group, hello, new_id, open, register, start_with, text_message, texts};
 
 async fn start(dir: &Path) -> Node {
     start_with_limits(dir, |_| {}).await
@@ -88,6 +89,30 @@ async fn acquaintances_see_presence_and_typing_and_strangers_do_not() {
         last = standing(&mut to_ada).await;
     }
     assert!(last.last_seen_ms > 0);
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_seen_time_outlasts_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let (ada, ben) = (register(&node, "ada").await, register(&node, "ben").await);
+    befriend(&node, &ada, &ben).await;
+    let of_ben = async |node: &Node| {
+        let (mut raw, ask) =
+            (Raw::signed_in(node, &ada.access_token).await, proto::AskPresence { users: vec![ben.user] });
+        raw.call::<proto::Presences>(Operation::AskPresence, &ask).await.unwrap().presences[0]
+    };
+    let (to_ben, _) = Raw::attached(&node, &ben.access_token, None).await;
+    wait_for("Ben to be online", async || of_ben(&node).await.standing != 0).await;
+    drop(to_ben);
+    let before =
+        wait_for("Ben to be offline", async || Some(of_ben(&node).await).filter(|ben| ben.standing == 0)).await;
+    assert!(before.last_seen_ms > 0);
+    node.drain().await;
+
+    let node = start(dir.path()).await;
+    assert_eq!(of_ben(&node).await, before);
     node.drain().await;
 }
 

@@ -4,16 +4,16 @@ use fanout::Code;
 use fanout::service::WantedContacts;
 use logstore::id::{ConversationId, LogIndex, UserId};
 use sequencer::state::Friendship;
-use sequencer::{FriendStep, GroupEdited};
+use sequencer::{FriendStep, GroupEdited, Level};
 
 use super::world_at_newest_level;
 use crate::world::{World, id_now};
 
-pub async fn bot_of(world: &World, owner: UserId, name: &str) -> UserId {
+async fn bot_of(world: &World, owner: UserId, name: &str) -> UserId {
     world.services.create_bot(owner, name, id_now()).await.unwrap().user
 }
 
-pub async fn may_write(world: &World, from: UserId, to: UserId) -> bool {
+async fn may_write(world: &World, from: UserId, to: UserId) -> bool {
     let sent = world.send(from, world.connection(), vec![(ConversationId::direct(from, to), "hello")]).await.remove(0);
     sent.inspect_err(|fault| assert_eq!(fault.code, Code::NotAllowed)).is_ok()
 }
@@ -67,4 +67,16 @@ async fn a_bot_that_is_newer_than_the_block_reaches_the_user_by_no_route() {
     let bot = bot_of(&world, ben, "inviter").await;
     let invited = groups.edit(bot, world.group(bot, &[]).await, GroupEdited::Invited(vec![ann]), id_now()).await;
     assert_eq!(invited.unwrap_err().code, Code::NotAllowed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_block_from_below_level_12_comes_to_cover_bots() {
+    let world = World::standalone().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let bot = bot_of(&world, ben, "helper").await;
+    world.services.relations.block(ann, ben, true).await.unwrap();
+    assert!(may_write(&world, bot, ann).await);
+    world.sequencer.upgrade_shard_formats(Level::TWELFTH).await.unwrap();
+    world.services.relations.refresh_blocked_bots(&[ben, ann]).await.unwrap();
+    assert!(!may_write(&world, bot, ann).await);
 }

@@ -40,7 +40,10 @@ use crate::wire::{convert, proto};
 
 pub(crate) use account::device::enforce_device_limits;
 pub(crate) use member::receipt::{check_receipts, cursors_reply};
-pub(crate) use presence::{ClusterPresence, maintain_watches, publish_presence_changes};
+pub(crate) use presence::{
+    ClusterPresence, maintain_watches, publish_presence_changes, save_last_seen_at_shutdown,
+    save_last_seen_periodically,
+};
 
 type Answer = Result<BytesMut, RequestError>;
 

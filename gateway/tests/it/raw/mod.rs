@@ -378,6 +378,15 @@ pub async fn register(node: &Node, name: &str) -> proto::Tokens {
     Raw::connect(node).await.call(Operation::Register, &request).await.unwrap()
 }
 
+/// Makes two users friends, which lets each see the other's presence and receipts.
+pub async fn befriend(node: &Node, one: &proto::Tokens, other: &proto::Tokens) {
+    for (by, user) in [(one, other.user), (other, one.user)] {
+        let ask = proto::AskFriend { user, greeting: String::new() };
+        let mut raw = Raw::signed_in(node, &by.access_token).await;
+        raw.call::<proto::Contact>(Operation::AskFriend, &ask).await.unwrap();
+    }
+}
+
 /// Creates a group with the caller and these members.
 pub async fn create_group(raw: &mut Raw, name: &str, members: &[u64]) -> Bytes {
     let request =

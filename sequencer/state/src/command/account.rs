@@ -10,7 +10,7 @@
 //! with the lower id. The other user's home shard is only notified. Every other command concerns a single home shard.
 
 use bytes::Bytes;
-use logstore::id::{ClientMsgId, LogIndex, UserId};
+use logstore::id::{ClientMsgId, LogIndex, TimeMs, UserId};
 use skein_model::FriendStep;
 
 use super::ContactChange;
@@ -89,6 +89,11 @@ pub enum People {
         user: UserId,
         /// Who may see the user's presence from now on.
         by: WhoSees,
+    },
+    /// Stores when some of a shard's users were last connected. Skips a user whose account the shard does not have.
+    RecordLastSeen {
+        /// Each user with their time.
+        users: Vec<(UserId, TimeMs)>,
     },
     /// Resends the user's rules on who may message them to the shards that hold their existing 1:1 conversations.
     Grant {
@@ -176,6 +181,7 @@ layouts! {
     }
     since TWELFTH {
         133 => People::BlockBots { user, owner, is_blocked, added, removed };
+        134 => People::RecordLastSeen { users };
     }
 }
 

@@ -31,6 +31,7 @@ mod weigh;
 pub use account::access::{Access, Credential, SessionDevice, SessionSummary, SessionUse};
 #[doc(hidden)]
 pub use account::external_id::ExternalIdRow;
+pub use account::last_seen::LastSeenRow;
 pub use account::person::{AccountStatus, Contact, Person, Profile};
 pub use account::{NameRow, PhcMark, SessionRow, UserRow};
 pub use audit::AuditLog;

@@ -27,7 +27,7 @@ tables! {
     /// One user's side of a 1:1 conversation with another user. It is stored on the shard that holds the first user's
     /// account.
     5 => relations: Relation(user: UserId, peer: UserId) -> RelationRow,
-        digest 4, cache 8, parts 1024, text false;
+        digest 4, cache 7, parts 1024, text false;
     /// The outbox of effects (messages between shards) for the given shard, with the range of sequence numbers that are
     /// pending.
     6 => outbox_heads: Outbox(to: ShardId);
@@ -127,4 +127,7 @@ tables! {
     #[doc(hidden)]
     56 => key_logs: KeyLog(conversation: ConversationId, number: u64, piece: u8) -> KeyLogRow,
         digest 56, cache 2, parts 64, text false;
+    /// When a user was last connected. It is stored on the shard that holds their account.
+    62 => last_seen: LastSeen(user: UserId) -> LastSeenRow,
+        digest 62, cache 1, parts 256, text false;
 }

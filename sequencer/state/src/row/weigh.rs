@@ -2,8 +2,8 @@
 
 use crate::row::{
     BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, IdentityRow, InboxRow, KeyLogItemKind, KeyLogRow,
-    MediaPage, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow, RelationRow, ReportRow, ReportedContent,
-    RequestsRow, SeqPage, ThreadRow, UploadsRow, UserRow, UserShardsRow, WatcherRow,
+    LastSeenRow, MediaPage, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow, RelationRow, ReportRow,
+    ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow, UserRow, UserShardsRow, WatcherRow,
 };
 use crate::table::Weigh;
 
@@ -61,6 +61,12 @@ impl Weigh for NameRow {
 impl Weigh for ExternalIdRow {
     fn heap_bytes(&self) -> usize {
         self.id.len()
+    }
+}
+
+impl Weigh for LastSeenRow {
+    fn heap_bytes(&self) -> usize {
+        0
     }
 }
 

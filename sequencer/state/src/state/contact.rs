@@ -41,7 +41,9 @@ impl ShardState {
             // their contacts.
             Friendship::Nothing => {}
             _ if !row.is_there() => return Err(Refusal::NoSuchUser),
-            becomes if !person.contact_limits_allow(high, becomes, now, self.level()) => return Err(Refusal::LimitReached),
+            becomes if !person.contact_limits_allow(high, becomes, now, self.level()) => {
+                return Err(Refusal::LimitReached);
+            }
             _ => {}
         }
         self.check_room(self.target(ConversationId::system(high))?)?;

@@ -68,6 +68,7 @@ pub use crate::row::ClusterMetadata as Facts;
 pub use crate::row::ExternalIdRow;
 #[doc(hidden)]
 pub use crate::row::GroupExtra;
+pub use crate::row::LastSeenRow;
 pub(crate) use crate::row::MessageKey;
 pub use crate::row::SKEW_MS;
 #[doc(hidden)]

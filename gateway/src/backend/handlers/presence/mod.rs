@@ -11,8 +11,10 @@
 //! - Watchers are sent a user's presence only when it changes: within about a second, or within three seconds when the
 //!   user goes offline.
 
+mod last_seen;
 mod watches;
 
+pub(crate) use last_seen::{save_last_seen_at_shutdown, save_last_seen_periodically};
 pub(crate) use watches::maintain_watches;
 
 use std::sync::Weak;
@@ -58,15 +60,12 @@ struct PresenceQuery {
 pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let users = parse_known_users(core, caller, body).await?;
     let known = cluster_presence(core, &users).await;
-    Ok(encode(&to_wire(&apply_presence_privacy(core, caller.user, known).await?)))
+    Ok(encode(&to_wire(&as_seen_by(core, caller.user, known).await?)))
 }
 
-/// Reports users as offline if they hide their presence from the viewer `by`.
-async fn apply_presence_privacy(
-    core: &LocalCore,
-    by: UserId,
-    mut presences: Vec<Presence>,
-) -> Result<Vec<Presence>, RequestError> {
+/// Returns the users' presence as the viewer `by` sees it: those who hide it are offline, without a last-seen time.
+async fn as_seen_by(core: &LocalCore, by: UserId, mut presences: Vec<Presence>) -> Result<Vec<Presence>, RequestError> {
+    last_seen::add_stored_times(core, &mut presences).await?;
     let asked = presences.iter().map(|presence| (presence.user, by)).collect();
     let seen: HashSet<_> = core.services().relations.seen(asked).await?.into_iter().collect();
     for presence in presences.iter_mut().filter(|presence| !seen.contains(&(presence.user, by))) {
@@ -83,7 +82,7 @@ pub(super) async fn watch(core: &LocalCore, caller: Caller, body: Bytes) -> Answ
     }
     let (known, _) = watched_presence(core, &users).await;
     core.tails().presences().watches().answered(&known);
-    Ok(encode(&to_wire(&apply_presence_privacy(core, caller.user, known).await?)))
+    Ok(encode(&to_wire(&as_seen_by(core, caller.user, known).await?)))
 }
 
 /// Returns the users named in a request, provided that each of them is the caller's friend or has exchanged a message

@@ -3,6 +3,7 @@
 
 pub(super) mod access;
 pub(super) mod external_id;
+pub(super) mod last_seen;
 pub(super) mod person;
 
 use std::hash::{Hash, Hasher};

@@ -9,8 +9,8 @@ use super::StateRow;
 use super::contact::{put_person, read_person};
 use crate::codec::{Fields, Malformed, Sink, layout, layouts, newtypes};
 use crate::row::{
-    Access, Credential, ExternalIdRow, NameRow, Peer, PhcMark, RelationRow, SessionDevice, SessionRow, SessionUse,
-    UserRow,
+    Access, Credential, ExternalIdRow, LastSeenRow, NameRow, Peer, PhcMark, RelationRow, SessionDevice, SessionRow,
+    SessionUse, UserRow,
 };
 
 /// The flags that say which optional parts follow in version 4 of a user's row.
@@ -158,6 +158,16 @@ impl StateRow for ExternalIdRow {
 
     fn read(f: &mut Fields<'_>) -> Result<ExternalIdRow, Malformed> {
         Ok(ExternalIdRow { id: f.text()? })
+    }
+}
+
+impl StateRow for LastSeenRow {
+    fn put(&self, out: &mut BytesMut) {
+        out.u64(self.at.0);
+    }
+
+    fn read(f: &mut Fields<'_>) -> Result<LastSeenRow, Malformed> {
+        Ok(LastSeenRow { at: TimeMs(f.u64()?) })
     }
 }
 

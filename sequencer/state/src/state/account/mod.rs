@@ -15,6 +15,7 @@
 
 mod blocked_bots;
 mod external_id;
+mod last_seen;
 pub(super) mod redaction;
 mod session;
 mod update;

@@ -33,6 +33,7 @@ impl ShardState {
                 self.account_mut(user)?.person_mut().seen_by = by;
                 Ok(self.notify_own_devices(user, UserId(0), out))
             }
+            People::RecordLastSeen { users } => Ok(self.record_last_seen(users)),
             People::Grant { user, peers } => self.resend_direct_chat_permissions(user, &peers, out),
             People::Granted { user, upto } => self.finish_permission_update(user, upto),
             People::SetContact { user, peer, change } => self.set_contact(user, peer, change, out),
@@ -87,6 +88,7 @@ impl ShardState {
         if !standing.is_there() {
             self.end_all_friendships(user, out)?;
             self.free_external_id(user, out);
+            self.forget_last_seen(user);
             self.remove_identity(user, out);
             self.drop_tokens(user, |_| true, out);
         }

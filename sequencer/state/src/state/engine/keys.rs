@@ -289,6 +289,7 @@ fn keys_of_redaction(step: &Redaction, touch: &mut impl FnMut(Key)) {
 fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
     if let People::SetStanding { user, .. } = people {
         touch(Key::ExternalId(*user));
+        touch(Key::LastSeen(*user));
     }
     match people {
         People::SetProfile { user, .. }
@@ -307,6 +308,9 @@ fn keys_of_account_command(people: &People, touch: &mut impl FnMut(Key)) {
         People::Grant { user, peers } => keys_of_user(*user, peers, touch),
         People::RehashPassword { user, .. } => touch(Key::User(*user)),
         People::Granted { .. } => {}
+        People::RecordLastSeen { users } => {
+            users.iter().flat_map(|(user, _)| [Key::User(*user), Key::LastSeen(*user)]).for_each(touch);
+        }
         People::SetContact { user, peer, .. } => keys_of_user(*user, &[*peer], touch),
         People::BlockBots { user, added, removed, .. } => keys_of_user(*user, &[&added[..], removed].concat(), touch),
         People::Befriend { user, peer, .. } => keys_of_user(*user.min(peer), &[*user.max(peer)], touch),

@@ -67,7 +67,12 @@ fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
     let rows = delta(&full_state()).into_iter().filter(|(key, _)| {
         !matches!(
             Key::decode(key),
-            Ok(Key::Requests(..) | Key::Thread(..) | Key::Watcher(..) | Key::Identity(..) | Key::KeyLog(..))
+            Ok(Key::Requests(..)
+                | Key::Thread(..)
+                | Key::Watcher(..)
+                | Key::Identity(..)
+                | Key::KeyLog(..)
+                | Key::LastSeen(..))
         )
     });
     assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
@@ -167,6 +172,7 @@ fn add_account(state: &mut ShardState) {
         .names
         .insert("ann".into(), NameRow { user: ANN, request: ClientMsgId(8), confirmed: true, claimed: NOW });
     state.tables.external_ids.insert(ANN, ExternalIdRow { id: "Ab3X".into() });
+    state.tables.last_seen.insert(ANN, LastSeenRow { at: NOW });
     state.tables.relations.insert((ANN, BOB), RelationRow { peer: Peer::Known });
     let token = Token { provider: "apns".into(), token: "t".into() };
     let token = PushToken { user: ANN, token, since: NOW, session: 5, device: "phone".into(), minter: 0 };

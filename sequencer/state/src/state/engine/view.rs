@@ -252,6 +252,15 @@ impl<'a> StateView<'a> {
         self.get(&self.state.tables.external_ids, &user)
     }
 
+    /// The stored time at which a user was last connected, or 0 if there is none.
+    pub fn last_seen(&self, user: UserId) -> TimeMs {
+        // A node of an earlier release cannot be asked for this row.
+        if self.level() < Level::TWELFTH {
+            return TimeMs(0);
+        }
+        self.get(&self.state.tables.last_seen, &user).map_or(TimeMs(0), |row| row.at)
+    }
+
     /// The state that `user` keeps about their 1:1 conversation with `peer`, if this shard stores the account of
     /// `user`.
     pub fn relation(&self, user: UserId, peer: UserId) -> Option<&'a RelationRow> {

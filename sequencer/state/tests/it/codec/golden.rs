@@ -145,7 +145,7 @@ fn every_command_requires_its_expected_format_level() {
             26 => Level::SECOND,
             220 => Level::EIGHTH,
             125 => Level::TWELFTH,
-            133 => Level::TWELFTH,
+            133 | 134 => Level::TWELFTH,
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
@@ -347,7 +347,9 @@ fn profile_and_contact_cases() -> Vec<GoldenCase> {
         (People::Befriend { user, peer, step: FriendStep::End }, 47, le![103u64, 5u8]),
         (signal, 48, le![103u64, 104u128, "ring", b"hi"]),
     ];
-    steps.map(|(step, kind, fields)| (Command::People(Box::new(step)), kind, le![102u64, fields])).into()
+    let seen = (People::RecordLastSeen { users: vec![(user, TimeMs(5))] }, 134, le![1u32, 102u64, 5u64]);
+    let steps = steps.into_iter().map(|(step, kind, fields)| (step, kind, le![102u64, fields])).chain([seen]);
+    steps.map(|(step, kind, fields)| (Command::People(Box::new(step)), kind, fields)).collect()
 }
 
 fn bot_cases() -> Vec<GoldenCase> {

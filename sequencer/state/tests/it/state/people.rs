@@ -2,10 +2,12 @@
 
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
-use skein_state::state::{AccountStatus, Contact, Friendship, News, Person, SignalBody, WhoMayWrite, WhoSees};
+use skein_state::state::{
+    AccountStatus, Brought, Contact, Friendship, News, Person, SignalBody, StateView, WhoMayWrite, WhoSees,
+};
 use skein_state::{
-    Applied, Command, ContactChange, CursorMove, FriendStep, GroupEdited, GroupSet, Joining, Level, Outcome, People, Refusal,
-    Sessions,
+    Applied, Command, ContactChange, CursorMove, FriendStep, GroupEdited, GroupSet, Joining, Level, Outcome, People,
+    Refusal, Sessions,
 };
 
 use super::log::{Cluster, Log, START_MS, edit, id_at, refused, send};
@@ -537,4 +539,21 @@ fn bots_are_blocked_and_unblocked_only_as_their_owner_is() {
         assert_eq!(matches!(cluster.send_direct(bot, user, n), Outcome::Sent(_)), may_write, "step {n}");
     }
     assert_replay_gives_same_state(&cluster);
+}
+
+#[test]
+fn a_last_seen_time_only_advances_and_goes_with_the_account() {
+    let mut cluster = Cluster::new(1);
+    cluster.logs[0].upgrade(Level::TWELFTH);
+    let (user, log) = (cluster.account("ada"), &mut cluster.logs[0]);
+    let record =
+        |at| people_command(People::RecordLastSeen { users: vec![(UserId(7), TimeMs(at)), (user, TimeMs(at))] });
+    let delete = people_command(People::SetStanding { user, standing: AccountStatus::Deleted });
+    let steps = [(record(5), 5), (record(4), 5), (record(u64::MAX), log.now), (delete, 0), (record(6), 0)];
+    for (command, expected) in steps {
+        assert_eq!(log.one(command), Outcome::Done);
+        let mut brought = Brought::default();
+        let state = StateView::new(&log.state, &mut brought);
+        assert_eq!([state.last_seen(user), state.last_seen(UserId(7))], [TimeMs(expected), TimeMs(0)]);
+    }
 }

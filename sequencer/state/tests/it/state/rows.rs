@@ -51,6 +51,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         any_user_id().prop_map(Key::User),
         "[ab\\PC]{0,4}".prop_map(Key::Name),
         any_user_id().prop_map(Key::ExternalId),
+        any_user_id().prop_map(Key::LastSeen),
         (any_user_id(), any_user_id()).prop_map(|(user, peer)| Key::Relation(user, peer)),
         any_shard_id().prop_map(Key::Outbox),
         (any_shard_id(), any_id()).prop_map(|(to, page)| Key::OutboxPage(to, page)),
@@ -337,15 +338,17 @@ fn any_person() -> impl Strategy<Value = Person> {
     let profile = ("[a-z]{0,4}", "[a-z]{0,4}", "[a-z]{0,4}", "[a-z]{0,4}");
     let bots = (bots(), proptest::collection::btree_map(any_user_id(), any_user_id(), 0..3));
     (any_account_status(), (0..3usize, 0..3usize), profile, contacts, any::<u64>(), bots).prop_map(
-        |(standing, (policy, seen_by), (nickname, avatar, bio, extra), contacts, forgotten, (bots, blocked_bots))| Person {
-            blocked_bots,
-            standing,
-            policy: [WhoMayWrite::Everyone, WhoMayWrite::Friends, WhoMayWrite::Nobody][policy],
-            seen_by: [WhoSees::WhoMayWrite, WhoSees::Friends, WhoSees::Nobody][seen_by],
-            profile: Profile { nickname, avatar, bio, extra },
-            contacts,
-            forgotten: LogIndex(forgotten),
-            bots,
+        |(standing, (policy, seen_by), (nickname, avatar, bio, extra), contacts, forgotten, (bots, blocked_bots))| {
+            Person {
+                blocked_bots,
+                standing,
+                policy: [WhoMayWrite::Everyone, WhoMayWrite::Friends, WhoMayWrite::Nobody][policy],
+                seen_by: [WhoSees::WhoMayWrite, WhoSees::Friends, WhoSees::Nobody][seen_by],
+                profile: Profile { nickname, avatar, bio, extra },
+                contacts,
+                forgotten: LogIndex(forgotten),
+                bots,
+            }
         },
     )
 }
