@@ -117,16 +117,6 @@ impl Relations {
         self.core.propose_user_change(user, People::SetProfile { user, profile }).await
     }
 
-    /// Returns the (user, viewer) pairs in which the viewer may see the user's presence. That is the case if the user
-    /// allows it or the viewer is the user.
-    pub async fn seen(&self, pairs: Vec<(UserId, UserId)>) -> Result<Vec<(UserId, UserId)>, RequestError> {
-        let is_seen = |state: &StateView<'_>, (user, by): (UserId, UserId)| {
-            let person = state.user(user).and_then(|row| row.person.as_ref());
-            by == user || person.is_none_or(|person| person.is_seen_by(by))
-        };
-        self.core.filter_with_linearizable_reads(pairs, |(user, _)| ConversationId::system(*user), is_seen).await
-    }
-
     /// Returns a user's settings for who may message them and who may see their presence.
     pub async fn policy(&self, user: UserId) -> Result<(WhoMayWrite, WhoSees), RequestError> {
         let policy = self.core.home_shard_of(user).read_linearizable(|state| {

@@ -49,6 +49,7 @@ mod member;
 mod message;
 mod moderation;
 mod name;
+mod presence;
 pub(crate) mod push;
 mod rate_limit;
 mod recovery;

@@ -67,7 +67,7 @@ async fn hints_reach_users_whose_accounts_connections_and_conversations_are_on_d
     let ((_, ann), (bens_name, ben)) = (user_on(&nodes, 0).await, user_on(&nodes, 1).await);
     let (mut to_ann, _) = Raw::attached(&nodes[2], &ann.access_token, None).await;
     let direct = open(&mut to_ann, &bens_name).await;
-    to_ann.send_texts(&direct, &["now I may watch your presence"]).await;
+    Raw::signed_in(&nodes[3], &ben.access_token).await.send_texts(&direct, &["now you may watch my presence"]).await;
     let group = group_on(&nodes, 2, &mut to_ann, ben.user).await;
     let seq_id = to_ann.send_texts(&group, &["who is there?"]).await.seq_ids[0];
 

@@ -52,8 +52,17 @@ async fn acquaintances_see_presence_and_typing_and_strangers_do_not() {
     let unwritten = to_ada.call::<proto::Presences>(Operation::WatchPresence, &of(ben.user)).await;
     assert_eq!(code(unwritten), Some(Code::NotAllowed), "opening a 1:1 grants nothing");
     to_ada.send_and_receive(&node, &ada.access_token, &chat, "hello").await;
+    let (mut to_ben, _) = Raw::attached(&node, &ben.access_token, None).await;
+    wait_for("Ben to be online", async || {
+        let own: proto::Presences = to_ben.call(Operation::AskPresence, &of(ben.user)).await.unwrap();
+        own.presences[0].standing == 2
+    })
+    .await;
     let known: proto::Presences = to_ada.call(Operation::WatchPresence, &of(ben.user)).await.unwrap();
-    assert_eq!((known.presences[0].standing, known.presences[0].last_seen_ms), (0, 0));
+    assert_eq!((known.presences[0].standing, known.presences[0].last_seen_ms), (0, 0), "nor does writing to it");
+    to_ben.send_and_receive(&node, &ben.access_token, &chat, "hello to you").await;
+    let known: proto::Presences = to_ada.call(Operation::AskPresence, &of(ben.user)).await.unwrap();
+    assert_eq!(known.presences[0].standing, 2);
     assert_eq!(
         code(to_ada.call::<proto::Presences>(Operation::AskPresence, &of(eve.user)).await),
         Some(Code::NotAllowed)
@@ -67,9 +76,7 @@ async fn acquaintances_see_presence_and_typing_and_strangers_do_not() {
     let known: proto::Presences = to_fay.call(Operation::AskPresence, &of(ada.user)).await.unwrap();
     assert_eq!(known.presences[0].standing, 2, "friends need not have written to each other");
 
-    let (mut to_ben, _) = Raw::attached(&node, &ben.access_token, None).await;
     let standing = async |raw: &mut Raw| next_push::<proto::Presences>(raw, Operation::PresenceHint).await.presences[0];
-    assert_eq!((standing(&mut to_ada).await.user, ben.user), (ben.user, ben.user));
     to_ben
         .call::<proto::SetPresenceReply>(Operation::SetPresence, &proto::SetPresence { background: true })
         .await
@@ -124,7 +131,7 @@ async fn users_choose_who_sees_their_presence() {
     let (mut to_ada, _) = Raw::attached(&node, &ada.access_token, None).await;
     let (mut to_ben, _) = Raw::attached(&node, &ben.access_token, None).await;
     let chat = open(&mut to_ada, "ben").await;
-    to_ada.send_texts(&chat, &["hello"]).await;
+    to_ben.send_texts(&chat, &["hello"]).await;
     let seen = async |raw: &mut Raw| {
         let ask = proto::AskPresence { users: vec![ben.user] };
         raw.call::<proto::Presences>(Operation::AskPresence, &ask).await.unwrap().presences[0].standing

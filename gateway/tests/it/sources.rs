@@ -78,7 +78,7 @@ impl Chat {
         let ann_token = ann.access_token;
         let (mut ann, _) = Raw::attached(node, &ann_token, None).await;
         let direct = open(&mut ann, "ben").await;
-        ann.send_texts(&direct, &["now I may watch your presence"]).await;
+        Raw::signed_in(node, &ben.access_token).await.send_texts(&direct, &["now you may watch my presence"]).await;
         let mut groups = vec![Bytes::new(); SHARDS.into()];
         while groups.iter().any(Bytes::is_empty) {
             let group = create_group(&mut ann, "club", &[ben.user]).await;

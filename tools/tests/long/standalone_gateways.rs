@@ -272,7 +272,7 @@ async fn connect_device(server: &str, name: &str) -> (Connection, Pushes, UserId
     (connection, pushes, user)
 }
 
-/// Sends a first 1:1 message, which lets its sender see the recipient's presence.
+/// Sends a first 1:1 message, which lets its recipient see the sender's presence and receipts.
 async fn write_to(connection: &Connection, name: &str) {
     let conversation = connection.open_direct_named(name).await.unwrap().conversation;
     let clock = MessageClock::new(TimeMs(0), SystemTime::UNIX_EPOCH);
@@ -293,7 +293,7 @@ async fn wait_for_presence(pushes: &mut Pushes, user: UserId, standing: Standing
 async fn a_watcher_sees_a_user_go_offline_when_their_gateway_or_node_dies() {
     let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
     let (bob, mut to_bob, _) = connect_device(cluster.clients(1), "bob").await;
-    write_to(&bob, "alice").await;
+    write_to(&sign_in_alice(cluster.clients(1)).await.unwrap().0, "bob").await;
     let user = bob.find_users(&["alice".to_owned()], &[]).await.unwrap().remove(0).id;
     assert_eq!(bob.watch_presence(&[user]).await.unwrap()[0].standing, Standing::Offline);
 
@@ -313,7 +313,7 @@ async fn background_presence_and_watches_survive_a_kill_of_the_gateways_core() {
     let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
     let (alice, _to_alice, user) = connect_device(&cluster.env.listen, "alice").await;
     let (bob, mut to_bob, _) = connect_device(&cluster.env.listen, "bob").await;
-    write_to(&bob, "alice").await;
+    write_to(&alice, "bob").await;
     bob.watch_presence(&[user]).await.unwrap();
     alice.set_presence(true).await.unwrap();
     wait_for_presence(&mut to_bob, user, Standing::Background).await;

@@ -1,7 +1,8 @@
 import { expect, test } from "./support/fixtures.ts";
 import { User } from "./support/user.ts";
 
-test("two users chat, with delivery marks, badges, typing and presence", async ({ signIn }) => {
+test("two users chat, with delivery marks, badges, typing and presence", async ({ server, signIn }) => {
+  await (await server.signIn("alice")).befriend(await server.signIn("bob"));
   const alice = await signIn("alice");
   await alice.startChat("bob");
   await alice.send("hello");
@@ -28,6 +29,17 @@ test("two users chat, with delivery marks, badges, typing and presence", async (
 
   await bob.page.close();
   await expect(alice.header).toContainText("Last seen");
+});
+
+test("a stranger sees a user's presence only once the user has answered", async ({ signIn }) => {
+  const [alice, bob] = await Promise.all([signIn("alice"), signIn("bob")]);
+  await alice.startChat("bob");
+  await alice.send("hello");
+  await bob.openChat("alice");
+  await expect(bob.header).toContainText("Online");
+  await expect(alice.header).not.toContainText("Online");
+  await bob.send("who is this?");
+  await expect(alice.header).toContainText("Online");
 });
 
 test("a new device shows how far earlier messages were read", async ({ server, signIn }) => {

@@ -1,7 +1,7 @@
 //! Decides whose presence a user may query: that of their friends, and of their peers in 1:1 conversations in which a
-//! message has been sent.
+//! message has been sent. [`Relations::seen`](crate::service::Relations::seen) decides whether the answer shows it.
 //!
-//! Invariant: merely opening a 1:1 conversation gives no access to the peer's presence, because anyone can open one
+//! Invariant: merely opening a 1:1 conversation gives no right to ask for the peer's presence, because anyone can open one
 //! without the peer noticing.
 
 use logstore::id::{ConversationId, UserId};
@@ -13,7 +13,7 @@ use crate::service::is_user_id;
 
 impl Conversations {
     /// Returns the users in `others` who are strangers to `user`: they are not friends, and have never had a 1:1
-    /// message between them. A user may not see the presence of strangers.
+    /// message between them. A user may not ask for the presence of strangers.
     pub async fn strangers(&self, user: UserId, others: &[UserId]) -> Result<Vec<UserId>, RequestError> {
         let not_friends = |state: &StateView<'_>| -> Vec<UserId> {
             let is_friend = |other: UserId| state.user(user).is_some_and(|row| row.person().is_friend(other));

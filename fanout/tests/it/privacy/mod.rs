@@ -1,10 +1,11 @@
-//! Tests what must stay hidden from former members, from blocked users, and from the peer of a 1:1 conversation that
-//! has no message yet.
+//! Tests what must stay hidden from former members, from blocked users, from strangers, and from the peer of a 1:1
+//! conversation that has no message yet.
 
 mod blocked_bots;
 mod blocks;
 mod empty_direct;
 mod former_members;
+mod strangers;
 
 use fanout::service::ConversationSummary;
 use logstore::id::{ConversationId, UserId};

@@ -130,6 +130,7 @@ impl Scenario {
                 let id = world.services.conversations.open_direct(*user, *peer).await.unwrap().conversation;
                 let mut rules = Rules::of_direct([*user, *peer]);
                 rules.opener = (world.sequencer.level() >= Level::THIRD).then_some(*user);
+                rules.knows_strangers = world.sequencer.level() >= Level::TWELFTH;
                 talks.push(ModelConversation { id, rules, read: BTreeMap::new() });
             }
         }

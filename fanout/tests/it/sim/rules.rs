@@ -40,6 +40,8 @@ pub struct Rules {
     pub is_direct: bool,
     /// The user who sees this 1:1 conversation before its first message. Nobody does below format level 3.
     pub opener: Option<UserId>,
+    /// Whether this 1:1 conversation hides a user's presence and receipts until they write, as from format level 12.
+    pub knows_strangers: bool,
     pub roles: BTreeMap<UserId, Role>,
     silenced: BTreeSet<UserId>,
     only_admins_write: bool,
@@ -61,6 +63,12 @@ pub struct Rules {
 }
 
 impl Rules {
+    /// Whether `other` is a stranger to `user` in this conversation.
+    pub fn is_stranger_to(&self, user: UserId, other: UserId) -> bool {
+        let are_both_in = user != other && [user, other].iter().all(|one| self.roles.contains_key(one));
+        self.knows_strangers && are_both_in && !self.said.values().any(|sender| *sender == user)
+    }
+
     /// Returns whether the action writes a record, or the error code with which it is refused.
     pub fn expected_outcome(&self, by: UserId, act: Act, blocks: &Blocks) -> Result<bool, Code> {
         use Role::{Admin, Member, Owner};

@@ -145,6 +145,15 @@ pub enum Effect {
         /// The account.
         user: UserId,
     },
+    /// Tells the shard of a 1:1 conversation whether one of its users has the other as a friend.
+    FriendInDirect {
+        /// The 1:1 conversation.
+        conversation: ConversationId,
+        /// The user whose account the sending shard stores.
+        user: UserId,
+        /// Whether the two are friends.
+        is_friend: bool,
+    },
 }
 
 layouts! {
@@ -177,6 +186,9 @@ layouts! {
     since ELEVENTH {
         105 => Effect::DevicesChanged { conversation, user };
     }
+    since TWELFTH {
+        135 => Effect::FriendInDirect { conversation, user, is_friend };
+    }
 }
 
 impl ListItem for Effect {
@@ -199,7 +211,9 @@ impl Effect {
             Effect::ConfirmName { name, .. }
             | Effect::HoldName { name, .. }
             | Effect::ExternalIdChanged { key: name, .. } => name_home(name),
-            Effect::GrantDirect { conversation, .. } | Effect::DevicesChanged { conversation, .. } => *conversation,
+            Effect::GrantDirect { conversation, .. }
+            | Effect::FriendInDirect { conversation, .. }
+            | Effect::DevicesChanged { conversation, .. } => *conversation,
             Effect::Befriended(change) | Effect::BefriendedInVain(change) => ConversationId::system(change.user),
             Effect::TokenClaimed(held) | Effect::TokenFreed(held) => PushTokensRow::place(&held.token),
             Effect::TokenTaken(held) => ConversationId::system(held.user),

@@ -275,7 +275,7 @@ macro_rules! row_fields {
     )* };
 }
 
-row_fields!(ConversationRow => ConversationRow::level, MemberRow => MemberRow::level, NameRow, RelationRow);
+row_fields!(ConversationRow => ConversationRow::import_level, MemberRow => MemberRow::level, NameRow, RelationRow);
 row_fields!(UserRow => UserRow::level);
 
 impl ListItem for MemberRow {

@@ -274,6 +274,7 @@ impl ShardState {
         let row = self.tables.conversations.get_mut(&key.conversation).expect("the conversation has been checked");
         let stored = append(&mut self.own, row, record, out);
         self.dedup.remember(kind, key, &stored, body_hash);
+        self.end_silence(key.conversation, key.sender);
         if let Some((root, appended)) = root.zip(out.records.last()) {
             self.add_reply(root, &appended.head);
         }

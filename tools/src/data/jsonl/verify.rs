@@ -12,7 +12,9 @@ use hashbrown::{HashMap, HashSet};
 use logstore::id::{Bucket, ConversationId, ConversationName, ServerMsgId, TimeMs, UserId};
 use logstore::segment::BODY_BYTES_MAX;
 use logstore::{Lifetime, RecordKind};
-use sequencer::state::{Ban, ExternalIdRow, InGroup, KeyLogRow, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep};
+use sequencer::state::{
+    Ban, DirectRow, ExternalIdRow, InGroup, KeyLogRow, MEMBERS_MAX, MemberRow, NameRow, SeqPage, Upkeep,
+};
 use skein_input::foreign_hash::{check_foreign_hash, is_foreign_hash};
 use skein_model::ThreadedExtras;
 
@@ -302,8 +304,8 @@ impl Verifier {
         check_condition(self.conversation < Some(id), || format!("conversation {id} is out of order"))?;
         match (id.name(), &line.direct, &line.group) {
             (Some(ConversationName::Direct(low, high)), Some(direct), None) => {
-                check_condition(direct.low <= 3 && direct.high <= 3, || {
-                    "the send permissions (grants) of a 1:1 conversation must be 0 to 3".into()
+                check_condition([direct.low, direct.high].into_iter().all(DirectRow::is_valid_side), || {
+                    "the send permissions (grants) of a 1:1 conversation must be 0 to 7 or 12 to 15".into()
                 })?;
                 self.require_account(low.0)?;
                 self.require_account(high.0)?;

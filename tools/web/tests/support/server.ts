@@ -67,6 +67,12 @@ export class Api {
     return (await this.call<{ conversation: string }>("conversation.open", { name })).conversation;
   }
 
+  /** Makes the two users friends, who see each other's presence and receipts before they have written. */
+  async befriend(other: Api): Promise<void> {
+    await this.call("friend.request", { user: other.user });
+    await other.call("friend.accept", { user: this.user });
+  }
+
   async createGroup(name: string, members: Api[]): Promise<string> {
     const request = { name, members: members.map((member) => member.user) };
     return (await this.call<{ conversation: string }>("group.create", request)).conversation;

@@ -10,8 +10,8 @@ use gateway::node::Node;
 use sequencer::{Clock, SystemClock};
 use skein_client::store::{Client, Page, Store, StoreError, Update, Updates};
 use skein_client::{
-    ClientMsgId, Connection, ConversationId, Event, Greeting, MessageClock, Options, Outgoing, Record, SeqId,
-    SessionOptions, StreamState, Tokens, UserId,
+    ClientMsgId, Connection, ConversationId, Event, FriendStep, Greeting, MessageClock, Options, Outgoing, Record,
+    SeqId, SessionOptions, StreamState, Tokens, UserId,
 };
 use skein_test_support::{reserve_port, wait_for, within_timeout};
 use tempfile::TempDir;
@@ -72,6 +72,15 @@ impl Server {
         let alice = self.connect("alice").await;
         let chat = alice.open_direct_named("bob").await.unwrap().conversation;
         (alice, chat)
+    }
+
+    /// Like `open_chat`, between friends, who see each other's presence and receipts from the start.
+    pub async fn open_chat_of_friends(&self) -> (Connection, ConversationId) {
+        for (name, peer) in [("alice", "bob"), ("bob", "alice")] {
+            let (connection, peer) = (self.connect(name).await, self.login(peer).await.user.id);
+            connection.befriend(peer, FriendStep::Ask(String::new())).await.unwrap();
+        }
+        self.open_chat().await
     }
 
     /// Creates a bot of Alice's, and opens her conversation with it.

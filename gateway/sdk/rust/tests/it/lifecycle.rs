@@ -16,7 +16,7 @@ use crate::harness::{Device, Server, new_id, post};
 #[tokio::test(flavor = "multi_thread")]
 async fn the_background_state_and_presence_watches_outlast_connections() {
     let server = Server::start().await;
-    let (sender, chat) = server.open_chat().await;
+    let (sender, chat) = server.open_chat_of_friends().await;
     post(&sender, chat, &["hello"]).await;
     let tokens = server.login("bob").await;
     let mut bob = start_phone(&server, &tokens);
@@ -56,7 +56,7 @@ async fn the_background_state_and_presence_watches_outlast_connections() {
 #[tokio::test(flavor = "multi_thread")]
 async fn typing_signals_and_heads_are_events_and_an_apps_requests_are_typed() {
     let server = Server::start().await;
-    let (alice, chat) = server.open_chat().await;
+    let (alice, chat) = server.open_chat_of_friends().await;
     let hello = post(&alice, chat, &["hello"]).await;
     let tokens = server.login("bob").await;
     let mut bob = start_phone(&server, &tokens);

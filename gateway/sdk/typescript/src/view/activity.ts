@@ -5,6 +5,7 @@ import type * as proto from "../generated/client_pb.js";
 import { toHex } from "../ids.js";
 import type { Session } from "../session/session.js";
 import { ignore } from "./ignore.js";
+import { isGroup } from "./records.js";
 
 export const Standing = { OFFLINE: 0, AWAY: 1, ONLINE: 2 } as const;
 
@@ -20,6 +21,8 @@ interface Typist {
 export class Activity {
   private readonly presences = signal(new Map<bigint, proto.Presence>());
   private readonly typists = signal<Typist[]>([]);
+  /** The senders whose presence has been asked for again, because a first message reveals it. */
+  private readonly askedAgain = new Set<bigint>();
   private lastTyping = { conversation: "", atMs: 0 };
 
   constructor(private readonly session: Session) {
@@ -30,6 +33,7 @@ export class Activity {
     session.on("message", ({ conversation, sender }) => {
       this.removeTypist({ conversation: toHex(conversation), user: sender });
       if (sender === session.user.id) this.lastTyping.atMs = 0;
+      else if (!isGroup(conversation)) this.askAgainIfHidden(sender);
     });
     session.on("status", ({ state }) => {
       if (state === "offline") this.presences.value = new Map();
@@ -61,6 +65,13 @@ export class Activity {
     if (repeated || this.session.status.state !== "online") return;
     this.lastTyping = typing;
     this.session.call("conversation.typing", { conversation }).catch(ignore);
+  }
+
+  private askAgainIfHidden(user: bigint): void {
+    const known = this.presences.peek().get(user);
+    if (known?.standing !== Standing.OFFLINE || known.lastSeenMs > 0n || this.askedAgain.has(user)) return;
+    this.askedAgain.add(user);
+    this.watchUsers([user]);
   }
 
   private putPresences(presences: proto.Presence[]): void {

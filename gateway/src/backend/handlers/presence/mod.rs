@@ -6,8 +6,8 @@
 //!
 //! Invariants:
 //!
-//! - A user's presence is visible only to friends and to users who have a non-empty 1:1 conversation with them, and
-//!   only if the user's privacy policy allows it.
+//! - A user's presence is visible only to their friends and to those whom they have sent a 1:1 message, and only if
+//!   the user's privacy policy allows it.
 //! - Watchers are sent a user's presence only when it changes: within about a second, or within three seconds when the
 //!   user goes offline.
 

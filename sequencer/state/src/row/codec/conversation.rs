@@ -334,8 +334,8 @@ fn put_direct(out: &mut impl Sink, direct: &DirectRow) {
 
 fn read_direct(f: &mut Fields<'_>) -> Result<DirectRow, Malformed> {
     let [heard, exists, low, high] = f.array("the permission flags of a 1:1 conversation")?;
-    if [heard, exists, low, high].iter().any(|bits| *bits > 3) {
-        return f.expected("1:1 conversation permission flags with values from 0 to 3");
+    if heard.max(exists) > 3 || ![low, high].into_iter().all(DirectRow::is_valid_side) {
+        return f.expected("known flags of a 1:1 conversation");
     }
     Ok(DirectRow { heard, exists, low, high })
 }

@@ -58,6 +58,12 @@ impl ConversationRow {
         }
     }
 
+    /// The lowest format level at which this row can be imported.
+    pub(crate) fn import_level(&self) -> Level {
+        let has_silent_user = self.direct.is_some_and(|direct| (direct.low | direct.high) & DirectRow::SILENT != 0);
+        if has_silent_user { self.level().max(Level::TWELFTH) } else { self.level() }
+    }
+
     /// The group's settings for watchers, unless it has never had any.
     pub(crate) fn stored_room(&self) -> Option<&Room> {
         Some(&self.settings.as_ref()?.room).filter(|room| **room != Room::default())
@@ -88,6 +94,9 @@ impl ConversationRow {
 
 /// Who may send in a 1:1 conversation. Each field has two bits. Bit 0 is set by the shard that stores the account of
 /// the user with the lower id (that user's home shard), and bit 1 by the other user's home shard.
+///
+/// From format level 12, `low` and `high` have two more bits until that user's first message. They share the byte with
+/// the permissions so that a send checks all of them with one comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DirectRow {
     /// Two flag bits, one for each user of the 1:1 conversation. A user's bit is set once the shard that stores their
@@ -105,6 +114,23 @@ pub struct DirectRow {
 }
 
 impl DirectRow {
+    /// Set while the user has sent no message in the conversation.
+    pub(crate) const SILENT: u8 = 4;
+    /// Set while a silent user is the other's friend.
+    pub(crate) const FRIEND: u8 = 8;
+
+    /// Whether `bits` is a possible value of `low` or `high`.
+    pub fn is_valid_side(bits: u8) -> bool {
+        [0, DirectRow::SILENT, DirectRow::SILENT | DirectRow::FRIEND].contains(&(bits & !3))
+    }
+
+    /// Whether the other user is a stranger to this one, who is not their friend and has never written to them. This one
+    /// is the user with the lower id if `of_lower` is true.
+    pub fn is_with_stranger(&self, of_lower: bool) -> bool {
+        let bits = if of_lower { self.low } else { self.high };
+        bits & !3 == DirectRow::SILENT
+    }
+
     /// Whether the 1:1 conversation is open: both users exist, and the shards that store their accounts have both
     /// reported the write permissions.
     pub fn is_open(&self) -> bool {

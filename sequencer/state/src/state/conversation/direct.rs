@@ -7,7 +7,7 @@
 //!      └────────GrantDirect─────┼──GrantDirect────▶ open when both homes have spoken and both users exist
 //! ```
 //!
-//! Invariants: each bit of a [`DirectRow`] is written by only one user's home shard (the shard that stores their
+//! Invariants: each permission bit of a [`DirectRow`] is written by only one user's home shard (the shard that stores their
 //! account). That shard sends the user's permissions to the conversation's shard when the 1:1 is opened. It sends them
 //! again whenever the user starts or stops letting the other user write. A repeated `OpenDirect` sends nothing, unless
 //! the other user did not exist the previous time.
@@ -37,7 +37,7 @@ impl ShardState {
         self.check_room(self.target(ConversationId::direct(initiator, peer))?)?;
         self.check_room(self.target(ConversationId::system(peer))?)?;
         if known.is_none() {
-            self.publish_direct_write_permissions(initiator, peer, true, out);
+            self.publish_opening(initiator, peer, out);
         }
         if initiator == peer {
             self.set_relation(initiator, peer, Peer::Known);
@@ -57,7 +57,7 @@ impl ShardState {
         let exists = self.account(peer).is_ok();
         if exists {
             if self.relation(peer, initiator).is_none() {
-                self.publish_direct_write_permissions(peer, initiator, true, out);
+                self.publish_opening(peer, initiator, out);
             }
             self.set_relation(peer, initiator, Peer::Known);
         } else {
@@ -92,7 +92,10 @@ impl ShardState {
         // conversation with themselves, one shard reports for both sides.
         let home = u8::from(home_of == low) | u8::from(home_of == high) << 1;
         if self.conversation(conversation).is_none() {
-            self.tables.conversations.insert(conversation, empty_direct_conversation_row(out));
+            let direct = Some(self.initial_direct_flags(low, high));
+            self.tables
+                .conversations
+                .insert(conversation, ConversationRow { direct, ..empty_direct_conversation_row(out) });
             self.figures.conversations += 1;
         }
         let row = self
@@ -138,6 +141,14 @@ impl ShardState {
         Outcome::Done
     }
 
+    /// Tells the shard of a new 1:1 conversation what it must know of the account of `home_of`.
+    fn publish_opening(&mut self, home_of: UserId, other: UserId, out: &mut Applied) {
+        self.publish_direct_write_permissions(home_of, other, true, out);
+        if self.has_friend(home_of, other) {
+            self.publish_friendship(home_of, other, out);
+        }
+    }
+
     /// Tells the shard of a 1:1 conversation whether each of its two users may send messages, according to one user's
     /// account. `home_of` is the id of that user, and this runs on the shard that stores their account.
     fn publish_direct_write_permissions(&mut self, home_of: UserId, other: UserId, exists: bool, out: &mut Applied) {
@@ -150,8 +161,8 @@ impl ShardState {
         self.emit(conversation, effect, out);
     }
 
-    /// Sends a 1:1 conversation an update of which of its two users may write in it. Does nothing if that conversation
-    /// has not been opened yet.
+    /// Sends a 1:1 conversation an update of which of its two users may write in it, and whether they are friends. Does
+    /// nothing if that conversation has not been opened yet.
     pub(in crate::state) fn resend_direct_write_permissions(
         &mut self,
         home_of: UserId,
@@ -160,6 +171,7 @@ impl ShardState {
     ) {
         if self.relation(home_of, other).is_some() {
             self.publish_direct_write_permissions(home_of, other, true, out);
+            self.publish_friendship(home_of, other, out);
         }
     }
 

@@ -4,3 +4,4 @@
 pub(super) mod direct;
 mod direct_edit;
 mod expiry;
+mod strangers;

@@ -197,6 +197,9 @@ impl ShardState {
             Effect::GrantDirect { conversation, home_of, low_may_send, high_may_send, exists } => {
                 self.record_direct_permissions(conversation, home_of, [low_may_send, high_may_send], exists, out);
             }
+            Effect::FriendInDirect { conversation, user, is_friend } => {
+                self.record_friend_in_direct(conversation, user, is_friend)
+            }
             Effect::PeerAnswered { initiator, peer, exists } => self.record_peer_existence(initiator, peer, exists),
             Effect::Befriended(change) => self.record_friendship_change(*change, out),
             Effect::BefriendedInVain(decided) => self.undo_friendship_change(&decided, out),

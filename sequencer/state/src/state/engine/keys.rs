@@ -454,7 +454,9 @@ fn keys_of_effect(effect: &Effect, touch: &mut impl FnMut(Key)) {
             touch(Key::PushTokens(PushTokensRow::place(&held.token)));
         }
         Effect::TokenTaken(held) => touch(Key::PushTokens(ConversationId::system(held.user))),
-        Effect::DevicesChanged { conversation, .. } => touch(Key::Conversation(*conversation)),
+        Effect::DevicesChanged { conversation, .. } | Effect::FriendInDirect { conversation, .. } => {
+            touch(Key::Conversation(*conversation))
+        }
         Effect::Placed { user, .. } => touch(Key::UserShards(*user)),
         Effect::GrantDirect { conversation, .. } => {
             touch(Key::Conversation(*conversation));

@@ -59,6 +59,7 @@ impl ShardState {
         }
         let body = start.info().to_body();
         let stored = self.append_generated_record(&key, CallInfo::KIND, start.hash(), body, offset, out);
+        self.end_silence(conversation, caller);
         let caller = CallDevice { user: caller, endpoint, connection, heard_at: now };
         let rings_until = TimeMs(now.0.saturating_add(start.ring_ms));
         self.set_call(conversation, Some(OpenCall { seq: stored.seq, is_video, rings_until, caller, answer: None }));

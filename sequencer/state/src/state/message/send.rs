@@ -3,6 +3,8 @@
 //! Invariants: deduplication comes before authorization, so a retry from a sender who has since been removed still gets
 //! the original message's seq_id. Only a message that passes every check is assigned a seq_id.
 
+use std::cell::Cell;
+
 use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 
@@ -110,12 +112,14 @@ impl ShardState {
         {
             return Err(Refusal::Expired);
         }
-        let (member, mut has_draft) =
-            (|| self.tables.members.get_hashed(keys.member?.hash, &(conversation, sender)), false);
-        let looked = || member().inspect(|member| has_draft = member.has_draft());
+        let member = || self.tables.members.get_hashed(keys.member?.hash, &(conversation, sender));
+        // Few senders have a draft in a group, or are silent in a 1:1. One flag keeps both off the hot path.
+        let changes_sender = Cell::new(false);
+        let looked = || member().inspect(|member| changes_sender.set(member.has_draft()));
+        let on_silent = || changes_sender.set(true);
         if is_system {
             authorise_system_message(row)?;
-        } else if let Err(refusal) = authorise_write(conversation, sender, row, looked, self.own.time) {
+        } else if let Err(refusal) = authorise(conversation, sender, row, looked, on_silent, self.own.time) {
             return self.accept_unless_refused_to_watcher(refusal, send, keys, offset, out);
         }
         let is_paced = check_slow_mode(row, member, &self.own)?;
@@ -129,14 +133,20 @@ impl ShardState {
             self.record_slow_mode_send(conversation, sender);
         }
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + send.body_len() as u64;
-        if has_draft {
-            self.tables
-                .members
-                .get_mut(&(conversation, sender))
-                .expect("the sender's member row exists, because it was just read")
-                .clear_draft();
+        if changes_sender.get() {
+            self.end_draft_or_silence(conversation, sender);
         }
         Ok(Outcome::Sent(stored))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn end_draft_or_silence(&mut self, conversation: ConversationId, sender: UserId) {
+        if let Some(ConversationName::Direct(..)) = conversation.name() {
+            return self.end_silence(conversation, sender);
+        }
+        let member = self.tables.members.get_mut(&(conversation, sender));
+        member.expect("the sender's member row exists, because it was just read").clear_draft();
     }
 
     /// Appends a message that was refused as a member's, if its sender may post as a watcher.
@@ -192,6 +202,18 @@ pub(in crate::state) fn authorise_write<'a>(
     member: impl FnOnce() -> Option<&'a MemberRow>,
     now: TimeMs,
 ) -> Result<(), Refusal> {
+    authorise(conversation, sender, row, member, || {}, now)
+}
+
+/// Like `authorise_write`, and calls `on_silent` if it allows a user who has not written to their 1:1 yet.
+fn authorise<'a>(
+    conversation: ConversationId,
+    sender: UserId,
+    row: &ConversationRow,
+    member: impl FnOnce() -> Option<&'a MemberRow>,
+    on_silent: impl FnOnce(),
+    now: TimeMs,
+) -> Result<(), Refusal> {
     match (conversation.name(), &row.direct) {
         (Some(ConversationName::Direct(low, high)), Some(direct)) => {
             if !direct.is_open() {
@@ -202,7 +224,11 @@ pub(in crate::state) fn authorise_write<'a>(
                 _ if sender == high => direct.high,
                 _ => return Err(Refusal::NotMember),
             };
-            if bits == 3 { Ok(()) } else { Err(Refusal::NotAllowed) }
+            if bits == 3 {
+                return Ok(());
+            }
+            std::hint::cold_path();
+            (bits & 3 == 3).then(on_silent).ok_or(Refusal::NotAllowed)
         }
         (Some(ConversationName::Group(_)), _) => {
             let member = member().filter(|row| row.is_active()).ok_or(Refusal::NotMember)?;

@@ -146,6 +146,9 @@ fn every_command_requires_its_expected_format_level() {
             220 => Level::EIGHTH,
             125 => Level::TWELFTH,
             133 | 134 => Level::TWELFTH,
+            10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::FriendInDirect { .. })) => {
+                Level::TWELFTH
+            }
             130..=132 => Level::THIRD,
             140..=142 => Level::FOURTH,
             150 | 151 | 160 => Level::FIFTH,
@@ -253,6 +256,7 @@ fn effect_cases() -> Vec<GoldenCase> {
         (Effect::OpenPeer { initiator: ANN, peer: BEN }, le![3u8, 102u64, 103u64]),
         (grant(true, false, false), le![4u8, 101u128, 102u64, true, false, false]),
         (grant(false, true, false), le![4u8, 101u128, 102u64, false, true, false]),
+        (Effect::FriendInDirect { conversation: CHAT, user: ANN, is_friend: true }, le![135u8, 101u128, 102u64, true]),
         (Effect::PeerAnswered { initiator: ANN, peer: BEN, exists: true }, le![5u8, 102u64, 103u64, true]),
         (Effect::Befriended(friends.clone()), le![10u8, 102u64, 103u64, 1u64, 2u8, "hi"]),
         (Effect::BefriendedInVain(friends), le![11u8, 102u64, 103u64, 1u64, 2u8, "hi"]),

@@ -557,3 +557,32 @@ fn a_last_seen_time_only_advances_and_goes_with_the_account() {
         assert_eq!([state.last_seen(user), state.last_seen(UserId(7))], [TimeMs(expected), TimeMs(0)]);
     }
 }
+
+#[test]
+fn only_a_users_own_message_or_friendship_makes_the_other_more_than_a_stranger() {
+    let mut cluster = Cluster::new(4);
+    cluster.logs.iter_mut().for_each(|log| log.upgrade(Level::TWELFTH));
+    let (a, b) = (cluster.account("ada"), cluster.account("bob"));
+    let (a, b) = (a.min(b), a.max(b));
+    let direct = cluster.open_direct_conversation(a, b);
+    let flags = |cluster: &mut Cluster| {
+        cluster.settle();
+        let row = cluster.at(direct).state.direct_state(direct).unwrap();
+        ([row.low, row.high], [row.is_with_stranger(true), row.is_with_stranger(false)])
+    };
+    assert_eq!(flags(&mut cluster), ([7, 7], [true, true]));
+    assert!(matches!(cluster.send_direct(a, b, 1), Outcome::Sent(_)));
+    cluster.apply_friend_step(a, b, friend_request());
+    assert_eq!(flags(&mut cluster), ([3, 7], [false, true]));
+    cluster.apply_friend_step(b, a, FriendStep::Accept);
+    assert_eq!(flags(&mut cluster), ([3, 15], [false, false]));
+    cluster.apply_friend_step(b, a, FriendStep::End);
+    cluster.home(a).one(block_command(a, b, true));
+    cluster.settle();
+    assert_eq!(cluster.send_direct(b, a, 2), refused(Refusal::NotAllowed));
+    cluster.home(a).one(block_command(a, b, false));
+    assert_eq!(flags(&mut cluster), ([3, 7], [false, true]), "a refused message does not count");
+    assert!(matches!(cluster.send_direct(b, a, 3), Outcome::Sent(_)));
+    assert_eq!(flags(&mut cluster), ([3, 3], [false, false]));
+    assert_replay_gives_same_state(&cluster);
+}
