@@ -121,8 +121,20 @@ class Receipts:
         self.crowd = crowd
         self.turns = {receiver: cycle(crowd.conversations_of(receiver)) for receiver in crowd.receivers}
         self.operations = cycle((client.DELIVERED, client.READ))
+        for receiver in crowd.receivers:
+            self.take_part(receiver)
         for _ in range(0, bursts * crowd.shape.requests * len(crowd.receivers), len(crowd.conversations)):
             crowd.send([crowd.conversations_of(sender) for sender in crowd.senders])
+
+    def take_part(self, receiver: Client) -> None:
+        """Writes and reads once in each conversation. Until then, the sender would get no receipts."""
+        conversations = self.crowd.conversations_of(receiver)
+        receiver.send([one.id for one in conversations], TEXT)
+        for one in conversations:
+            one.cursor += 1
+        receiver.write([client.receipt(client.READ, one.id, one.cursor) for one in conversations])
+        for _ in conversations:
+            client.require_no_refusal(receiver.next_reply().messages(1))
 
     def burst(self) -> int:
         """Returns the number of requests."""

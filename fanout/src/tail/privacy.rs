@@ -12,7 +12,7 @@ use smallvec::{SmallVec, smallvec};
 use super::attach::is_group;
 use super::quotes::QuotedEntry;
 use super::{ShardTail, blocked_mentions};
-use crate::read::activity::is_activity_pushed;
+use crate::read::activity::is_receipt_pushed;
 use crate::read::blocks::BlockedUsers;
 use crate::read::quotes::may_quote;
 use crate::read::summary::peer_of;
@@ -108,7 +108,7 @@ async fn receipt_restrictions(
         return Default::default();
     }
     let are_pushed = |state: &StateView<'_>| -> SmallVec<[bool; 16]> {
-        let is_pushed = |moved: &CursorMoved| is_activity_pushed(state, moved.conversation, moved.user);
+        let is_pushed = |moved: &CursorMoved| is_receipt_pushed(state, moved.conversation, moved.user, moved.read);
         cursors.iter().map(|moved| moved.kept.is_none() && is_pushed(moved)).collect()
     };
     let are_pushed = tail.shard.look(|state, _| are_pushed(state)).await.unwrap_or_else(|error| {

@@ -14,7 +14,8 @@ use sequencer::Pause;
 use skein_test_support::within_timeout;
 
 use crate::raw::{
-    Raw, ReceivedPushes, create_group, hello, leader_of, new_id, open, register, start, start_with, text_message, texts,
+    Raw, ReceivedPushes, befriend, create_group, hello, leader_of, new_id, open, register, start, start_with,
+    text_message, texts,
 };
 
 #[tokio::test(flavor = "multi_thread")]
@@ -441,6 +442,7 @@ async fn receipts_reach_the_other_side() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path()).await;
     let (ada, ben) = (register(&node, "ada").await, register(&node, "ben").await);
+    befriend(&node, &ada, &ben).await;
     let (mut to_ada, _) = Raw::attached(&node, &ada.access_token, None).await;
     let mut raw = Raw::signed_in(&node, &ben.access_token).await;
     let chat = open(&mut to_ada, "ben").await;

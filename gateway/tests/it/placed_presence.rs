@@ -84,7 +84,7 @@ async fn hints_reach_users_whose_accounts_connections_and_conversations_are_on_d
 
     // The group's node needs Ben's block list from another node before it passes the receipt on.
     let moves = vec![proto::CursorMove { conversation: group, seq_id }];
-    to_ben.call::<proto::CursorsReply>(Operation::Delivered, &proto::Cursors { moves }).await.unwrap();
+    to_ben.call::<proto::CursorsReply>(Operation::Read, &proto::Cursors { moves }).await.unwrap();
     let is_bens = |receipt: &proto::Receipt| receipt.user == ben.user;
     while !next_push::<proto::Receipts>(&mut to_ann, Operation::Receipts).await.receipts.iter().any(is_bens) {}
 

@@ -208,10 +208,12 @@ async fn a_delivery_receipt_reaches_another_node_once() {
     let (mut alice, conversation) = sign_in_and_subscribe(cluster.clients(1), "alice", "bob").await;
     let (mut bob, _) = sign_in_and_subscribe(cluster.clients(2), "bob", "alice").await;
     let as_bob = bob.sender().connection().await.unwrap();
+    // Alice gets Bob's receipts once he has written to her.
+    send(&bob, conversation, 0..1).await;
     for sent in 0..10 {
         send(&alice, conversation, sent..sent + 1).await;
         let seq_id = |event| match event {
-            Event::Record(record) if record.conversation == conversation => Some(record.seq_id),
+            Event::Record(record) if record.conversation == conversation && record.seq_id.0 > 1 => Some(record.seq_id),
             _ => None,
         };
         let upto = next_matching(&mut bob, seq_id).await;

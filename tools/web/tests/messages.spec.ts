@@ -44,6 +44,7 @@ test("a stranger sees a user's presence only once the user has answered", async 
 
 test("a new device shows how far earlier messages were read", async ({ server, signIn }) => {
   const [aliceApi, bobApi] = await Promise.all([server.signIn("alice"), server.signIn("bob")]);
+  await aliceApi.befriend(bobApi);
   const conversation = await aliceApi.openDirect("bob");
   await aliceApi.send(conversation, "1", "2", "3", "4", "5");
   await bobApi.call("receipt.read", { moves: [{ conversation, seq_id: 2 }] });

@@ -1,6 +1,7 @@
 import { expect, test } from "./support/fixtures.ts";
 
 test("messages written while the server is dead arrive once and in order", async ({ server, signIn }) => {
+  await (await server.signIn("alice")).befriend(await server.signIn("bob"));
   const [alice, bob] = await Promise.all([signIn("alice"), signIn("bob")]);
   await alice.startChat("bob");
   await alice.send("before");

@@ -16,7 +16,7 @@ use logstore::id::{ConversationId, ShardId, TimeMs, UserId};
 use sequencer::state::MemberRow;
 
 use super::{ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
-use crate::read::activity::is_activity_pushed;
+use crate::read::activity::is_typing_pushed;
 use crate::read::hidden;
 use crate::read::summary::ConversationSummary;
 use crate::{Code, RequestError};
@@ -101,7 +101,7 @@ impl Conversations {
         let looked = self.core.check_state_with_fresh_retry(self.core.shard_of(conversation), |state| {
             let is_active = state.member(conversation, user).is_some_and(MemberRow::is_active);
             let may_write = || state.check_may_write(conversation, user).is_ok();
-            is_active.then(|| is_activity_pushed(state, conversation, user) && may_write()).ok_or_else(not_member_error)
+            is_active.then(|| is_typing_pushed(state, conversation, user) && may_write()).ok_or_else(not_member_error)
         });
         looked.await
     }

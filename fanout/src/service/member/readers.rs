@@ -2,14 +2,14 @@
 //!
 //! In 1:1 conversations and small groups, read and delivery receipts are pushed to all members. In large groups that
 //! would cost one notification per member per message, so the status is queried instead. A member is reported as having
-//! received nothing if they have blocked the user who asks. In a 1:1, the same applies if they do not accept messages
-//! from that user.
+//! received nothing if they have blocked the user who asks. The same applies if the rules of
+//! [`activity`](crate::read::activity) hide their receipts.
 
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use sequencer::state::{MemberRow, StateView};
 use skein_model::FIXED_LIMITS;
 
-use crate::read::activity::is_activity_visible;
+use crate::read::activity::is_receipt_visible;
 use crate::read::blocks::BlockedUsers;
 use crate::service::{ServiceContext, no_such_conversation, not_member_error};
 use crate::{Code, RequestError};
@@ -65,8 +65,9 @@ pub(in crate::service) async fn list_message_readers(
             let run = state.members_after(query.conversation, after, ROWS_PER_READ);
             let others = run.users.into_iter().filter(|user| *user != reader);
             let seen = others.filter_map(|user| {
-                let cursors = ReceiptStatus::for_message(state.member(query.conversation, user)?, query.seq)?;
-                let is_shown = is_activity_visible(state, query.conversation, user);
+                let member = state.member(query.conversation, user)?;
+                let cursors = ReceiptStatus::for_message(member, query.seq)?;
+                let is_shown = is_receipt_visible(state, query.conversation, user, member.read);
                 Some((user, if is_shown { cursors } else { ReceiptStatus::default() }))
             });
             (seen.collect::<Vec<_>>(), run.next_after)

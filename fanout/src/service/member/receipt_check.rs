@@ -15,7 +15,7 @@ use smallvec::SmallVec;
 
 use crate::query::wire::{Id128, WireError};
 use crate::query::{self, Answer, Query, QueryKind};
-use crate::read::activity::is_activity_pushed;
+use crate::read::activity::is_receipt_pushed;
 use crate::read::pages::RecordSource;
 use crate::read::visibility::VisibleRecords;
 use crate::service::confirm::needs_confirmation;
@@ -201,7 +201,7 @@ fn check_cursor_update(
             BufferedCursors { delivered: SeqId(0), read: seq, read_ordinal }
         }
     };
-    let is_told = is_activity_pushed(state, conversation, user);
+    let is_told = is_receipt_pushed(state, conversation, user, member.read.max(noted.read));
     Ok(Some(CheckedCursorUpdate { noted, read: member.read, read_ordinal: member.read_ordinal, is_told }))
 }
 

@@ -68,6 +68,9 @@ async fn the_blockers_receipts_reach_everyone_but_the_blocked_user() {
     world.services.pass_receipts_to(world.tails.clone());
     let (seq, receipts) = (world.say(cam, group, "hello").await, &world.services.receipts);
     for user in [ann, ben] {
+        // Deliveries are shown once a member has read in the group.
+        assert_eq!(receipts.read(user, &[(group, SeqId(1))]).await, []);
+        receipts.flush().await;
         assert_eq!(receipts.delivered(user, &[(group, seq)]).await, []);
         assert_eq!(receipts.read(user, &[(group, seq)]).await, []);
     }

@@ -23,6 +23,7 @@ async fn only_the_opener_sees_a_direct_conversation_before_its_first_message() {
 
     world.say(ann, direct, "hello").await;
     assert_eq!(conversation_summary(&world, ben, direct).await.unwrap().unread, 1);
+    world.say(ben, direct, "hello to you").await;
     for (user, peer) in [(ann, ben), (ben, ann)] {
         assert_eq!(conversations.strangers(user, &[peer]).await.unwrap(), []);
         assert!(conversations.tells_of_typing(user, direct).await.unwrap());

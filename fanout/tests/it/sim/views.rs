@@ -111,7 +111,8 @@ impl Scenario {
             Some(shown) if !shown.contains(&seq) => Err(Code::BadRange),
             Some(_) => {
                 let others = || seen.iter().filter(|(other, shown)| **other != user && shown.contains(&seq));
-                let is_hidden = |other: &UserId| self.blocks.contains(&(*other, user));
+                let is_hidden =
+                    |other: &UserId| self.blocks.contains(&(*other, user)) || talk.rules.is_stranger_to(*other, user);
                 let has_read =
                     |other: &UserId| talk.read.get(other).is_some_and(|read| *read >= seq) && !is_hidden(other);
                 let readers: Vec<UserId> = others().map(|(other, _)| *other).filter(has_read).collect();
@@ -170,7 +171,8 @@ impl Scenario {
             receipts.flush().await;
             if seq > *read {
                 *read = seq;
-                let is_hidden = |told: UserId| self.blocks.contains(&(user, told));
+                let is_hidden =
+                    |told: UserId| self.blocks.contains(&(user, told)) || talk.rules.is_stranger_to(user, told);
                 let told = talk.rules.roles.keys().filter(|told| self.devices.contains_key(told) && !is_hidden(**told));
                 expected.extend(told.map(|told| (self.devices[told], talk.id, user, SeqId(seq))));
             }

@@ -74,9 +74,12 @@ val messageTests = listOf(
         lin.setRemark(ada.id, "Countess")
         summary.first { it.title == "Countess" }
 
+        // A stranger would get no receipt.
+        lin.sendText(chat, "hello")
+        timeline.awaitMessage { it.text == "hello" }
         lin.markRead(chat)
         summary.first { it.unreadCount == 0 }
-        val read = timeline.awaitMessage { it.status == DeliveryStatus.READ }
+        val read = timeline.awaitMessage { it.text == "unread" && it.status == DeliveryStatus.READ }
         assertEquals(listOf(lin.id), ada.readers(chat, read.seq).users)
         lin.updateConversation(chat, isPinned = true)
         lin.setDraft(chat, "a draft")

@@ -72,6 +72,14 @@ test("the README's chat page lists, names, pages, sends, and shows typing and re
   await page.getByRole("button", { name: "Older" }).click();
   await see("Robert: line 0");
 
+  const arrival = next(bob, "message", (message) => textOf(message) === "hello");
+  await page.getByRole("textbox").fill("hello");
+  await page.keyboard.press("Enter");
+  await arrival;
+  await see("alice: hello delivered");
+  await bob.markRead(conversation);
+  await see("alice: hello read");
+
   // Typing is reported only while connected, and shown only briefly, so both users keep typing until it is seen.
   let isSeen = false;
   bob.on("typing", () => (isSeen = true));
@@ -81,14 +89,6 @@ test("the README's chat page lists, names, pages, sends, and shows typing and re
       .pressSequentially("h")
       .then(() => isSeen),
   );
-  const arrival = next(bob, "message", (message) => textOf(message) === "hello");
-  await page.getByRole("textbox").fill("hello");
-  await page.keyboard.press("Enter");
-  await arrival;
-  await see("alice: hello delivered");
-  await bob.markRead(conversation);
-  await see("alice: hello read");
-
   await eventually(async () => {
     await bob.call("conversation.typing", { conversation }).catch(() => undefined);
     return page.getByText("Robert typing…").isVisible();

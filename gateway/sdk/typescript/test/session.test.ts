@@ -10,7 +10,7 @@ import type * as skein from "skein-client";
 import { Kind, MemoryStore, type Session, type Store, login, storedTokens, textOf, toHex } from "skein-client";
 import type { proto } from "skein-client";
 import { barePlatform } from "./support/bare.js";
-import { TestNode, eventually, hasState, next } from "./support/node.js";
+import { TestNode, befriend, eventually, hasState, next } from "./support/node.js";
 import { Proxy } from "./support/proxy.js";
 
 const node = await TestNode.create("limits.attach_records=5");
@@ -164,6 +164,7 @@ test("search finds the beginnings of words in any script, newest first", async (
 test("the sender learns of delivery, typing, and a read that was made offline", async (context) => {
   const proxy = await Proxy.start(context, node);
   const { alice, bob, conversation } = await node.connectPair({ url: proxy.url });
+  await befriend(alice, bob);
   await Promise.all([next(bob, "receipt", (got) => got.user === alice.user.id), bob.send(conversation, "hello")]);
   const [typing] = await Promise.all([next(bob, "typing"), alice.call("conversation.typing", { conversation })]);
   assert.equal(typing.user, alice.user.id);
@@ -172,7 +173,7 @@ test("the sender learns of delivery, typing, and a read that was made offline", 
   await alice.markRead(conversation);
   assert.equal((await alice.conversation(conversation))?.unread, 0n);
   proxy.restore();
-  await next(bob, "receipt", (receipt) => receipt.readSeq === 1n);
+  await next(bob, "receipt", (receipt) => receipt.user === alice.user.id && receipt.readSeq === 1n);
   assert.deepEqual(
     (await bob.receipts(conversation)).map((got) => [got.deliveredSeq, got.readSeq]),
     [[1n, 1n]],

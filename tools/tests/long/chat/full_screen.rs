@@ -24,6 +24,8 @@ fn two_users_chat_and_see_receipts_replies_edits_reactions_and_recalls() {
         return;
     }
     let node = start_node();
+    node.run(&["friend", "request", "bob", "--profile", "alice"]).done();
+    node.run(&["friend", "accept", "alice", "--profile", "bob"]).done();
     let (mut alice, mut bob) = (open_chat(&node, "alice", "bob"), open_chat(&node, "bob", "alice"));
     alice.press("你世界 🦆\x01\x1b[C好\r");
     bob.wait_for(&["│   你好世界 🦆"]);

@@ -15,7 +15,7 @@ use crate::harness::{Server, new_id, new_text, post, post_messages, texts_of};
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_starts_offline_and_later_sends_its_queue_and_read_position() {
     let server = Server::start().await;
-    let (alice, chat) = server.open_chat().await;
+    let (alice, chat) = server.open_chat_of_friends().await;
     let question = post(&alice, chat, &["lunch?"]).await;
     let mut bob = server.start_device("bob").await;
     let alice_id = bob.store.conversation(chat).unwrap().unwrap().peer;

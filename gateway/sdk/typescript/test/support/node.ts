@@ -74,6 +74,12 @@ export class TestNode extends NodeProcess {
   }
 }
 
+/** Makes two users friends, who see each other's receipts and typing before they have written. */
+export async function befriend(one: Session, other: Session): Promise<void> {
+  await one.call("friend.request", { user: other.user.id });
+  await other.call("friend.accept", { user: one.user.id });
+}
+
 /** Resolves with the next event that matches. */
 export function next<E extends keyof SessionEvents>(
   session: Session,

@@ -1,10 +1,12 @@
 //! Creates the accounts, tokens and conversations that the send benchmark needs before it starts measuring.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::stream::{self, StreamExt, TryStreamExt};
-use gateway::client::{Connection, Greeting, MessageClock, Options};
-use logstore::id::UserId;
+use gateway::client::{Connection, Error, Greeting, MessageClock, Options, Outgoing};
+use logstore::id::{ConversationId, UserId};
 
 use super::plan::{Pair, assign_sender_receiver_pairs};
 use crate::common::admin::AdminArgs;
@@ -51,7 +53,8 @@ pub async fn prepare(
     let receivers = parties.split_off(senders);
     let senders = parties;
 
-    let pairs = open_pairs(&server, &senders, &receivers, conversations).await?;
+    let mut pairs = open_pairs(&server, &senders, &receivers, conversations).await?;
+    write_first_messages(&server, &receivers, &mut pairs).await?;
     let (alone, _) = open_direct_conversation(&greet(&server, &lone).await?, UserId(lone_peer[0].user)).await?;
     Ok(Participants { server, senders, receivers, pairs, lone: (lone, alone) })
 }
@@ -81,6 +84,34 @@ pub async fn open_pairs(
         }
     };
     stream::iter(plan).map(open).buffered(CONCURRENT_OPENS * senders.len()).try_collect().await
+}
+
+/// Lets each receiver write to their empty conversations, because a stranger is pushed no receipts.
+async fn write_first_messages(server: &Endpoint, receivers: &[Account], pairs: &mut [Pair]) -> Result<(), Failure> {
+    let mut empty: BTreeMap<u32, Vec<&mut Pair>> = BTreeMap::new();
+    for pair in pairs.iter_mut().filter(|pair| pair.base_seq == 0) {
+        empty.entry(pair.receiver).or_default().push(pair);
+    }
+    let mut writes = Vec::new();
+    for (receiver, pairs) in empty {
+        writes.push(write_first_messages_of(server, &receivers[receiver as usize], pairs));
+    }
+    stream::iter(writes).buffer_unordered(CONCURRENT_OPENS).try_collect().await
+}
+
+async fn write_first_messages_of(server: &Endpoint, receiver: &Account, pairs: Vec<&mut Pair>) -> Result<(), Failure> {
+    let connection = greet(server, receiver).await?;
+    // A message that follows a refusal needs a new epoch.
+    let epochs = AtomicU32::new(0);
+    for pair in pairs {
+        let message = [Outgoing::text(ConversationId::from_bytes(pair.id), "hello", MessageClock::default())];
+        let send = || async {
+            let mut outcomes = connection.send(epochs.fetch_add(1, Ordering::Relaxed), &message).await?;
+            outcomes.remove(0).map_err(Error::Refused)
+        };
+        pair.base_seq = retry(send).await?.seq_id.0;
+    }
+    Ok(())
 }
 
 async fn open_direct_conversation(connection: &Connection, peer: UserId) -> Result<(Id, u64), Failure> {
