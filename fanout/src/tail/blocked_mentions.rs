@@ -5,7 +5,7 @@
 //! be flagged.
 //!
 //! Invariants: a message without a mention or a quote causes no lookup and no allocation. If a recipient's block list
-//! cannot be read, the message is treated as mentioning them.
+//! was to be loaded and cannot be, the message is not flagged for them. Their list of conversations still counts it.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +68,10 @@ pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -
     blocks.extend(others);
     let mut found = Vec::new();
     for (position, sender, users) in mentions_in(tail, batch) {
-        let has_blocked_sender = |user: &UserId| blocks.get(user).is_some_and(|blocked| blocked.has(sender));
+        let has_blocked_sender = |user: &UserId| match blocks.get(user) {
+            Some(blocked) => blocked.has(sender),
+            None => from_disk.binary_search(user).is_ok(),
+        };
         found.extend(users.into_iter().map(UserId).filter(has_blocked_sender).map(|user| (position, user)));
     }
     found.sort_unstable();
