@@ -288,6 +288,7 @@ fn sequencer_options(options: &ShardsOptions) -> SequencerOptions {
         keeps_sealed: false,
         merge_inputs: options.merge_inputs,
         drop_within: Duration::from_secs(24 * 3600),
+        has_media: false,
         row_cache_bytes: 256 << 20,
         block_cache_bytes: 64 << 20,
     }

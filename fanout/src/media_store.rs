@@ -26,15 +26,14 @@ pub trait MediaStore: Send + Sync + 'static {
     /// The id of the node that stores files uploaded through this store. 0 if the store is shared by all nodes.
     fn place(&self) -> NodeId;
 
-    /// Whether this store is responsible for files that, according to the log, are stored on the node with id `place`.
-    /// A single node restored from a cluster's backup is also responsible for the files of that cluster's other nodes.
+    /// Whether this store can delete the files whose rows name `place`.
     fn holds(&self, place: NodeId) -> bool {
         place == self.place()
     }
 
     /// The node that receives an upload, given the one at which an earlier attempt has begun.
     #[doc(hidden)]
-    fn upload_place(&self, _begun: Option<NodeId>) -> NodeId {
+    fn upload_place(&self, _media: MediaId, _begun: Option<NodeId>) -> NodeId {
         self.place()
     }
 
@@ -69,4 +68,10 @@ pub trait MediaStore: Send + Sync + 'static {
     /// Removes the file from this store's node ([`MediaStore::place`]). Succeeds if the file does not exist. Fails with
     /// `ResourceBusy` if the store defers the removal to a later sweep.
     fn remove(&self, media: MediaId) -> Busy<'_, ()>;
+
+    /// Removes a file that the log has marked for deletion from every node, this one included. Fails if a node may
+    /// still have it.
+    fn remove_everywhere(&self, media: MediaId) -> Busy<'_, ()> {
+        self.remove(media)
+    }
 }

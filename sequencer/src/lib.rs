@@ -119,6 +119,7 @@ pub use node::{
     CacheLimit, ConsistentSnapshot, MemberOptions, MemoryBudget, MemoryUsage, Pressure, ReplicaTasks, Sequencer,
     SequencerOptions, ShardFiles, ShardHandle, Startup, UploadPart,
 };
+pub use node::{MediaFiles, ScrubbedFile};
 pub use proposal::{PipelineSlot, Proposal, ProposalResult};
 pub use raft::transport::PendingReason;
 pub use restore::causality;

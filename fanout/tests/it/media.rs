@@ -13,9 +13,10 @@ use fanout::media_store::{Busy, MediaStore, SignedRequest};
 use fanout::service::{MediaPolicy, Outgoing, SendOutcome};
 use fanout::{Code, Extras, Limits, RequestError, extras};
 use logstore::RecordKind;
-use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
+use logstore::id::{ConversationId, LogIndex, MediaId, NodeId, SeqId, TimeMs, UserId};
 use parking_lot::Mutex;
 use prost::Message;
+use sequencer::state::Erasure;
 use sequencer::{Command, MediaAbout, MediaStep, MessageName};
 use skein_test_support::{TIMEOUT, wait_for};
 
@@ -386,14 +387,27 @@ async fn a_retry_returns_the_original_message_even_if_its_file_is_no_longer_avai
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upload_that_reached_another_node_first_is_not_stored_twice() {
+async fn an_erasure_deletes_the_users_files_unless_another_users_message_has_them() {
     let story = Scenario::new().await;
     let [ann, ben] = story.world.users(["ann", "ben"]).await;
-    let (media, here) = (story.upload(ann, ConversationId::direct(ann, ben)).await, &story.world.services.media);
-    let there = MediaStep::Bytes { media, place: NodeId(2), are_there: true };
-    story.world.replica_of_media(media).execute(Command::Media(Box::new(there))).await.unwrap();
-    here.uploaded(media).await.unwrap();
-    assert!(!story.is_stored(media) && story.can_download(ann, media).await, "from there");
+    let (group, services) = (story.world.group(ann, &[ben]).await, &story.world.services);
+    let [sent, unused, forwarded] = [(); 3].map(|()| story.upload(ann, group));
+    let files = [sent.await, unused.await, forwarded.await, story.upload(ben, group).await];
+    story.send(ann, group, &[files[0], files[2]]).await.unwrap();
+    story.send(ben, group, &[files[2]]).await.unwrap();
+    story.world.later(Duration::from_secs(1)).await;
+    services.removals.erase(ann).await.unwrap();
+    let erasure = Erasure { user: ann, upto: LogIndex(0), asked: story.world.sequencer.clock().now() };
+    wait_for("the text to be erased", async || services.removals.pending_erasures().await.unwrap().is_empty()).await;
+    story.world.later(Duration::from_secs(1)).await;
+    let later = story.upload(ann, group).await;
+    story.world.replica_of_media(later).seal().await.unwrap();
+
+    *story.store.1.lock() = Some(files[0]);
+    services.media.erase_files(erasure).await.unwrap_err();
+    *story.store.1.lock() = None;
+    assert_eq!(services.media.erase_files(erasure).await, Ok(true));
+    assert_eq!((files.map(|media| story.is_stored(media)), story.is_stored(later)), ([false, false, true, true], true));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -54,6 +54,14 @@ pub(crate) enum Action {
     MoveProgress = 8,
     /// Sends `length` bytes at `offset` to `backup_url`. Returns their entity tag, or no bytes to be asked again.
     BackUp = 9,
+    /// Lists the complete files from the position `offset` on, as `listed`. Returns as `size` the next page's position.
+    List = 10,
+    /// Succeeds if the node votes in the file's shard, and has just verified its copy.
+    Confirm = 11,
+    /// Tells the node that it may lack files.
+    CatchUp = 12,
+    /// Deletes a file that the log has marked for deletion.
+    Delete = 13,
 }
 
 #[derive(Clone, prost::Message)]
@@ -84,6 +92,8 @@ pub(crate) struct FileReply {
     pub(crate) bytes: Bytes,
     #[prost(message, optional, tag = "4")]
     pub(crate) progress: Option<proto::MediaMove>,
+    #[prost(fixed64, repeated, tag = "5")]
+    pub(crate) listed: Vec<u64>,
 }
 
 impl FileCall {

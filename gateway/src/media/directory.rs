@@ -42,8 +42,6 @@ pub(crate) struct MediaDirectory {
     keep_free: u64,
     /// Counter that makes this process's upload file names unique.
     begun: AtomicU64,
-    /// The number of files that this process has completed.
-    stored: Arc<AtomicU64>,
     pub(crate) locks: UploadLocks,
 }
 
@@ -112,7 +110,6 @@ impl MediaDirectory {
             root: root.to_owned(),
             keep_free,
             begun: AtomicU64::new(0),
-            stored: Arc::default(),
             locks: UploadLocks::default(),
         })
     }
@@ -131,22 +128,11 @@ impl MediaDirectory {
         let number = self.begun.fetch_add(1, Ordering::Relaxed);
         let path = format!("{INCOMING_DIR}/{}-{number:x}", media_file_name(guard.media));
         let file = if from == 0 { self.create(guard.media, &path)? } else { self.reopen(guard.media, &path, from)? };
-        let (disk, stored, seen) = (self.disk.clone(), self.stored.clone(), Context::new(&SHA256));
-        let mut incoming = PartialUpload {
-            disk,
-            stored,
-            guard,
-            path,
-            file,
-            size,
-            hash,
-            came: from,
-            seen,
-            is_unfit: false,
-            is_kept: false,
-        };
+        let (disk, seen) = (self.disk.clone(), Context::new(&SHA256));
+        let mut incoming =
+            PartialUpload { disk, guard, path, file, size, hash, came: from, seen, is_unfit: false, is_kept: false };
         // The hash must also cover the bytes that were uploaded earlier.
-        incoming.seen = StoredFile { file: incoming.file.clone(), len: from }.digest()?;
+        incoming.seen = incoming.received().digest()?;
         // Preallocate, so that concurrent uploads see the space as taken. `fallocate` refuses a length of 0.
         if size > 0 {
             incoming.file.allocate(size)?;
@@ -188,16 +174,23 @@ impl MediaDirectory {
         }
     }
 
-    /// Returns a sample of the completed uploads: one from each subdirectory, so at most 256. The result is empty only
-    /// if there are no completed uploads.
-    pub(crate) fn sample(&self) -> io::Result<Vec<MediaId>> {
-        let mut sample = Vec::new();
-        for subdirectory in self.disk.list_dirs(COMPLETED_DIR)? {
-            let files = std::fs::read_dir(self.root.join(COMPLETED_DIR).join(subdirectory))?;
-            let mut ids = files.flatten().filter_map(|file| u64::from_str_radix(file.file_name().to_str()?, 16).ok());
-            sample.extend(ids.next().map(MediaId));
+    /// Lists up to `count` complete files, in the order of [`list_position`] and from the position `from` on. Also
+    /// returns the position of the next one.
+    pub(crate) fn page(&self, from: u64, count: usize) -> io::Result<(Vec<MediaId>, Option<u64>)> {
+        let names = self.disk.list_dirs(COMPLETED_DIR)?;
+        let mut subdirectories: Vec<u8> = names.iter().filter_map(|name| u8::from_str_radix(name, 16).ok()).collect();
+        subdirectories.sort_unstable();
+        let mut page = Vec::new();
+        for last in subdirectories.into_iter().filter(|last| *last >= from.to_be_bytes()[0]) {
+            page.extend(self.list(last)?.into_iter().filter(|media| list_position(*media) >= from));
+            if page.len() > count {
+                break;
+            }
         }
-        Ok(sample)
+        page.sort_unstable_by_key(|media| list_position(*media));
+        let next = page.get(count).copied().map(list_position);
+        page.truncate(count);
+        Ok((page, next))
     }
 
     /// Lists the complete files whose ids end in the byte `last`.
@@ -211,11 +204,6 @@ impl MediaDirectory {
 
     fn list_ids(&self, dir: &str) -> io::Result<Vec<MediaId>> {
         Ok(self.disk.list(dir)?.iter().filter_map(|name| u64::from_str_radix(name, 16).ok()).map(MediaId).collect())
-    }
-
-    /// A number that rises whenever a file is added, before its upload is acknowledged.
-    pub(crate) fn stored_count(&self) -> u64 {
-        self.stored.load(Ordering::SeqCst)
     }
 
     pub(crate) fn path_of(&self, media: MediaId) -> PathBuf {
@@ -250,7 +238,6 @@ impl MediaDirectory {
 /// An upload in progress. Dropping it marks the upload as interrupted.
 pub(crate) struct PartialUpload {
     disk: Arc<dyn Disk>,
-    stored: Arc<AtomicU64>,
     /// The upload's lock. Released only after all file operations are done.
     guard: UploadGuard,
     path: String,
@@ -259,7 +246,7 @@ pub(crate) struct PartialUpload {
     hash: [u8; 32],
     came: u64,
     seen: Context,
-    /// Whether the data failed to match the declared size or hash, so that the upload cannot be resumed.
+    /// Whether the upload cannot be resumed, as when the data failed to match the declared size or hash.
     is_unfit: bool,
     is_kept: bool,
 }
@@ -277,6 +264,17 @@ impl PartialUpload {
         Ok(())
     }
 
+    /// The bytes that have been written so far.
+    pub(crate) fn received(&self) -> StoredFile {
+        StoredFile { file: self.file.clone(), len: self.came }
+    }
+
+    /// Has the received part deleted after an interruption, because nobody will resume.
+    pub(crate) fn without_resuming(mut self) -> PartialUpload {
+        self.is_unfit = true;
+        self
+    }
+
     /// Verifies the uploaded file's size and hash, and moves the file to its final location, `stored_path`.
     pub(crate) fn finish(mut self) -> Result<(), UploadError> {
         let media = self.guard.media;
@@ -291,7 +289,6 @@ impl PartialUpload {
         self.disk.create_dir(&subdirectory(media))?;
         self.disk.rename(&self.path, &stored_path(media))?;
         self.is_kept = true;
-        self.stored.fetch_add(1, Ordering::SeqCst);
         Ok(self.disk.sync_dir(&subdirectory(media))?)
     }
 
@@ -324,7 +321,8 @@ impl Drop for PartialUpload {
     }
 }
 
-/// A file that was uploaded.
+/// A file that was uploaded, or the part of it that has arrived.
+#[derive(Clone)]
 pub(crate) struct StoredFile {
     file: Arc<dyn DataFile>,
     /// The file's size in bytes.
@@ -358,6 +356,11 @@ impl StoredFile {
         }
         Ok(bytes)
     }
+}
+
+/// A file's position in a listing, which is ordered by subdirectory first.
+pub(crate) fn list_position(media: MediaId) -> u64 {
+    media.0.rotate_right(8)
 }
 
 fn media_file_name(media: MediaId) -> String {
@@ -480,6 +483,27 @@ mod tests {
         assert_eq!(count_files(root.path()), 1);
         drop(MediaDirectory::open(root.path(), 0).unwrap());
         assert_eq!(count_files(root.path()), 0);
+    }
+
+    #[test]
+    fn pages_list_every_file_once() {
+        let root = tempfile::tempdir().unwrap();
+        let directory = MediaDirectory::open(root.path(), 0).unwrap();
+        let files = [0x100, 0x201, 0x301, 0x401, 0x1ff].map(MediaId);
+        for media in files.into_iter().rev() {
+            let guard = directory.locks.acquire(media).now_or_never().unwrap();
+            directory.begin_upload(guard, 0, hash(b""), 0).unwrap().finish().unwrap();
+        }
+        for count in 1..=6 {
+            let (mut listed, mut next) = (Vec::new(), Some(0));
+            while let Some(from) = next {
+                let (page, after) = directory.page(from, count).unwrap();
+                assert!((1..=count).contains(&page.len()));
+                listed.extend(page);
+                next = after;
+            }
+            assert_eq!(listed, files);
+        }
     }
 
     #[test]

@@ -8,14 +8,16 @@
 //! | `sharing` | what keeps a restored cluster from deleting the files of its original |
 //! | `signed_url` | signing and verification of the URLs given to clients |
 //! | `call`, `nodes` | the call between processes, and the choice of the node to call |
+//! | `layout` | the nodes that should have each file |
 //! | `node_store` | the directory and the bucket as a store for the media service |
 //! | `read_ahead` | the chunks of a download, several at a time from a slow store |
-//! | `files` | downloads, uploads and moves |
+//! | `files` | downloads, uploads, replication and moves |
 
 mod bucket_url;
 mod call;
 mod directory;
 mod files;
+mod layout;
 mod node_store;
 mod nodes;
 mod read_ahead;
@@ -46,7 +48,7 @@ pub(crate) use call::{
 pub(crate) use directory::UploadError;
 pub use directory::stored_path;
 pub(crate) use files::Files;
-pub(crate) use nodes::{Nodes, Peer, Peers, StoreKind, heir_of, removal};
+pub(crate) use nodes::{Nodes, Peer, Peers, StoreKind};
 pub(crate) use read_ahead::{ReadAhead, ReadAheadBudget};
 pub(crate) use signed_url::{SignedUrlParams, UrlKey, content_disposition};
 

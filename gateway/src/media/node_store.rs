@@ -3,15 +3,15 @@
 //! Invariants:
 //!
 //! - A URL that one node signs is valid on every node, because they share the key.
-//! - No URL is signed for a file whose node is known to be unreachable.
-//! - A file that has moved to the bucket keeps its place in the log, so the node of that place still deletes it.
+//! - A file that has moved to the bucket keeps its place in the log. So once any node has a bucket, only such a node may
+//!   record that a file is gone.
 
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use fanout::media_store::{Busy, MediaStore, SignedRequest};
 use fanout::{Code, RequestError};
+use futures::future::join_all;
 use logstore::id::{MediaId, NodeId, TimeMs};
 use sequencer::MediaAbout;
 use sequencer::state::MediaRow;
@@ -22,9 +22,6 @@ use super::nodes::{BUCKET, Nodes};
 use super::s3::S3Store;
 use super::sharing::{Claims, DirectoryLock};
 use super::signed_url::UrlKey;
-
-/// How long a client is asked to wait before retrying when the node that stores a file is down.
-const NODE_DOWN_RETRY_AFTER: Duration = Duration::from_secs(5);
 
 pub(crate) struct NodeStore {
     /// With a bucket, it holds only relayed uploads in progress, and files that have not been moved yet.
@@ -67,18 +64,10 @@ impl NodeStore {
         self.url.clone().ok_or_else(|| missing_url_error(self.nodes.here))
     }
 
-    /// The base URL for downloading a file of `place`.
-    fn download_url(&self, place: NodeId) -> Result<String, RequestError> {
-        let holder = match self.nodes.holder(place) {
-            Some(holder) if holder != self.nodes.here => holder,
-            None if place != BUCKET => {
-                let why = format!("this file was stored on node {place}, which was removed together with its files");
-                return Err(RequestError::new(Code::NoSuchMedia, why));
-            }
-            _ => return self.own_url(),
-        };
-        let peer = self.nodes.peers.running(holder).ok_or_else(|| node_down_error(holder))?;
-        self.url.clone().filter(|_| peer.relays).or(peer.url).ok_or_else(|| missing_url_error(holder))
+    /// The base URL for a download, which any node can serve.
+    fn download_url(&self) -> Result<String, RequestError> {
+        let of_peer = |node| self.nodes.peers.describe(node)?.url;
+        self.own_url().or_else(|fault| self.nodes.running_others().into_iter().find_map(of_peer).ok_or(fault))
     }
 
     async fn find_place(&self, media: MediaId, row: &MediaRow) -> io::Result<Option<NodeId>> {
@@ -88,7 +77,8 @@ impl NodeStore {
         let is_complete = match &self.bucket {
             Some(_) => self.has(media, &row.about).await?,
             None if row.place == BUCKET => return Ok(self.is_at_a_peer(media, row).await.then_some(BUCKET)),
-            None => self.holds(row.place) && self.has(media, &row.about).await? && !self.nodes.is_handing_over(),
+            // In a cluster, one copy does not complete an upload.
+            None => self.nodes.others().is_empty() && self.has(media, &row.about).await?,
         };
         Ok(is_complete.then(|| self.place()))
     }
@@ -100,14 +90,14 @@ impl NodeStore {
         }
         match self.has(media, &row.about).await {
             Ok(true) => Ok(BUCKET),
-            Err(error) if self.nodes.holder(row.place).is_none() => Err(error),
+            Err(error) if self.url.is_none() => Err(error),
             _ => Ok(row.place),
         }
     }
 
     /// While a cluster changes to S3 node by node, only some nodes can look into the bucket.
     async fn is_at_a_peer(&self, media: MediaId, row: &MediaRow) -> bool {
-        for node in self.nodes.others() {
+        for node in self.nodes.running_others() {
             if let Ok(found) = self.nodes.peers.call(node, FileCall::new(Action::Size, media), None).await {
                 return found.size == Some(row.about.size);
             }
@@ -122,15 +112,15 @@ impl MediaStore for NodeStore {
     }
 
     fn holds(&self, place: NodeId) -> bool {
-        match place {
-            BUCKET => self.bucket.is_some(),
-            // Any node may delete what is left of a file whose node has no heir.
-            _ => self.nodes.holder(place).is_none_or(|holder| holder == self.nodes.here),
-        }
+        self.bucket.is_some() || place != BUCKET && !self.nodes.others().iter().any(|node| self.nodes.has_bucket(*node))
     }
 
-    fn upload_place(&self, begun: Option<NodeId>) -> NodeId {
-        if self.direct_bucket().is_some() { BUCKET } else { self.nodes.upload_node(begun) }
+    fn upload_place(&self, media: MediaId, begun: Option<NodeId>) -> NodeId {
+        if self.direct_bucket().is_some() {
+            BUCKET
+        } else {
+            self.nodes.upload_node(media, begun, self.bucket.is_some())
+        }
     }
 
     fn locate<'a>(&'a self, media: MediaId, row: &'a MediaRow) -> Busy<'a, Option<NodeId>> {
@@ -157,7 +147,7 @@ impl MediaStore for NodeStore {
         if let Some(bucket) = self.direct_bucket().filter(|_| place == BUCKET) {
             return bucket.sign_download(media, about, expires).map_err(bucket_error);
         }
-        let url = format!("{}{}", self.download_url(place)?, self.key.download(media, about, expires));
+        let url = format!("{}{}", self.download_url()?, self.key.download(media, about, expires));
         Ok(SignedRequest { method: "GET", url, headers: Vec::new(), expires })
     }
 
@@ -180,15 +170,22 @@ impl MediaStore for NodeStore {
             if self.claims.permit_deletion(bucket, &sequencer).await? { bucket.remove(media).await } else { Ok(()) }
         })
     }
+
+    fn remove_everywhere(&self, media: MediaId) -> Busy<'_, ()> {
+        Box::pin(async move {
+            let delete = |node| self.nodes.peers.call(node, FileCall::new(Action::Delete, media), None);
+            let (here, others) =
+                tokio::join!(self.remove(media), join_all(self.nodes.others().into_iter().map(delete)));
+            here?;
+            others
+                .into_iter()
+                .try_for_each(|deleted| deleted.map(drop).map_err(|fault| io::Error::other(fault.message)))
+        })
+    }
 }
 
 fn missing_url_error(node: NodeId) -> RequestError {
     RequestError::new(Code::NotAllowed, format!("node {node} cannot transfer files: its media.url is not set"))
-}
-
-pub(super) fn node_down_error(node: NodeId) -> RequestError {
-    let why = format!("node {node}, which stores this file, is unavailable");
-    RequestError::later(Code::Busy, why, NODE_DOWN_RETRY_AFTER)
 }
 
 /// Logs a failure of the bucket. The client is not told the details, which name internal addresses.

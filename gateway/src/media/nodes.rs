@@ -1,16 +1,18 @@
-//! The cluster as the media store sees it: which node holds a file, and which node takes an upload.
+//! The cluster as the media store sees it: which nodes run, which should have a file, and which takes an upload.
 //!
-//! Invariant: a file's row names the node that received it (its *place*) for good. Once that node is removed, its heir
-//! holds the file.
+//! Invariant: a file's row names the node that received it (its *place*) for good. Once the file is uploaded, that only
+//! tells whether it went to a directory or to the bucket.
 
 use std::sync::{Arc, Weak};
 
 use futures::future::BoxFuture;
-use logstore::id::NodeId;
+use logstore::id::{MediaId, NodeId};
+use parking_lot::Mutex;
 use sequencer::Sequencer;
-use sequencer::cluster::{Change, ClusterMap, MediaDisposition};
+use sequencer::cluster::ClusterMap;
 
 use super::call::{Chunks, FileCall, FileResult};
+use super::layout::Layout;
 
 /// The place of a file that was uploaded to the S3 bucket.
 pub(crate) const BUCKET: NodeId = NodeId(0);
@@ -38,86 +40,82 @@ impl StoreKind {
     }
 }
 
-/// Another node that is running.
+/// Another node, as it has described itself.
 pub(crate) struct Peer {
     /// The URL at which clients reach it.
     pub(crate) url: Option<String>,
-    /// Whether it answers a [`FileCall`]. Earlier releases do not.
-    pub(crate) relays: bool,
+    /// `None` if it has media disabled.
+    pub(crate) store: Option<StoreKind>,
 }
 
 /// The other nodes of the cluster.
 pub(crate) trait Peers: Send + Sync {
-    /// `None` if the node does not respond, or has not described itself yet.
-    fn running(&self, node: NodeId) -> Option<Peer>;
+    /// `None` if the node has not described itself yet.
+    fn describe(&self, node: NodeId) -> Option<Peer>;
 
-    fn call(&self, node: NodeId, call: FileCall, content: Option<Chunks>) -> BoxFuture<'_, FileResult>;
+    fn call(&self, node: NodeId, call: FileCall, content: Option<Chunks>) -> BoxFuture<'static, FileResult>;
 }
 
 pub(crate) struct Nodes {
     pub(super) here: NodeId,
     pub(super) peers: Box<dyn Peers>,
     pub(super) sequencer: Weak<Sequencer>,
-    is_cluster: bool,
+    /// The latest layout, with the map from which it was derived.
+    layout: Mutex<Option<(Arc<ClusterMap>, Arc<Layout>)>>,
 }
 
 impl Nodes {
     pub(crate) fn new(here: NodeId, sequencer: &Arc<Sequencer>, peers: Box<dyn Peers>) -> Nodes {
-        Nodes { here, peers, sequencer: Arc::downgrade(sequencer), is_cluster: !sequencer.nodes().is_empty() }
+        Nodes { here, peers, sequencer: Arc::downgrade(sequencer), layout: Mutex::default() }
     }
 
-    /// The node that holds the files of `place`. `None` for the bucket, and for a node that left without an heir.
-    pub(super) fn holder(&self, place: NodeId) -> Option<NodeId> {
-        match self.map() {
-            _ if place == BUCKET => None,
-            _ if !self.is_cluster => Some(self.here),
-            Some(map) => map.media_holder(place),
-            None => Some(place),
-        }
-    }
-
-    pub(super) fn relays(&self, node: NodeId) -> bool {
-        self.peers.running(node).is_some_and(|peer| peer.relays)
-    }
-
-    /// The other nodes that answer file calls now.
-    pub(super) fn others(&self) -> Vec<NodeId> {
-        let all = self.sequencer.upgrade().map(|sequencer| sequencer.nodes()).unwrap_or_default();
-        all.iter().map(|one| one.node).filter(|node| *node != self.here && self.relays(*node)).collect()
-    }
-
-    /// Chooses the node that receives an upload: the one at which it has `begun`, unless that is down or leaving.
-    pub(super) fn upload_node(&self, begun: Option<NodeId>) -> NodeId {
-        let leaving = self.map().and_then(|map| removal(&map)).map(|(node, _)| node);
-        let stays = |node: &NodeId| Some(*node) != leaving;
-        let begun = begun.and_then(|place| self.holder(place)).filter(|node| *node == self.here || self.relays(*node));
-        let near = begun.into_iter().chain([self.here]).find(stays);
-        near.or_else(|| self.others().into_iter().find(stays)).unwrap_or(self.here)
-    }
-
-    /// Whether this node's files pass, or have passed, to an heir. A file that it stored now could be left behind.
-    pub(super) fn is_handing_over(&self) -> bool {
-        self.map().is_some_and(|map| map.is_removed(self.here) || heir_of(&map, self.here).is_some())
-    }
-
-    fn map(&self) -> Option<Arc<ClusterMap>> {
+    pub(super) fn map(&self) -> Option<Arc<ClusterMap>> {
         self.sequencer.upgrade()?.cluster_map()
     }
-}
 
-/// The node that is leaving the cluster, and what becomes of its files. A node that has a new disk stays.
-pub(crate) fn removal(map: &ClusterMap) -> Option<(NodeId, MediaDisposition)> {
-    match map.change_in_progress()? {
-        Change::Remove { node, media } => Some((node, media)),
-        Change::Replace { node, with, media } if with != Some(node) => Some((node, media)),
-        _ => None,
+    pub(super) fn layout(&self) -> Arc<Layout> {
+        self.layout_of(self.map().as_ref())
     }
-}
 
-/// The heir of `node`, while that node is leaving.
-pub(crate) fn heir_of(map: &ClusterMap, node: NodeId) -> Option<NodeId> {
-    match removal(map)? {
-        (leaving, MediaDisposition::Heir(heir)) if leaving == node => Some(heir),
-        _ => None,
+    pub(super) fn layout_of(&self, map: Option<&Arc<ClusterMap>>) -> Arc<Layout> {
+        let Some(map) = map else {
+            return Arc::new(Layout::everywhere(self.others().into_iter().chain([self.here]).collect()));
+        };
+        let mut latest = self.layout.lock();
+        latest.take_if(|(known, _)| !Arc::ptr_eq(known, map));
+        latest.get_or_insert_with(|| (map.clone(), Arc::new(Layout::of(map)))).1.clone()
+    }
+
+    /// The other nodes, without those that have media disabled.
+    pub(super) fn others(&self) -> Vec<NodeId> {
+        let all = self.sequencer.upgrade().map(|sequencer| sequencer.nodes()).unwrap_or_default();
+        all.iter().map(|one| one.node).filter(|node| *node != self.here && self.has_media(*node)).collect()
+    }
+
+    /// Those of [`Nodes::others`] that have answered in the last few seconds.
+    pub(super) fn running_others(&self) -> Vec<NodeId> {
+        self.others().into_iter().filter(|node| self.is_running(*node)).collect()
+    }
+
+    pub(super) fn is_running(&self, node: NodeId) -> bool {
+        node == self.here || self.sequencer.upgrade().is_some_and(|sequencer| sequencer.hears(node))
+    }
+
+    pub(super) fn has_media(&self, node: NodeId) -> bool {
+        node == self.here || self.peers.describe(node).is_none_or(|peer| peer.store.is_some())
+    }
+
+    pub(super) fn has_bucket(&self, node: NodeId) -> bool {
+        self.peers.describe(node).and_then(|peer| peer.store).is_some_and(|store| store != StoreKind::Directory)
+    }
+
+    /// Chooses the node that receives an upload: the one at which it has `begun`, unless that is down or leaving. Next
+    /// comes this node if it `has_bucket` or should have the file, and then any node that should.
+    pub(super) fn upload_node(&self, media: MediaId, begun: Option<NodeId>, has_bucket: bool) -> NodeId {
+        let layout = self.layout();
+        let voters = &layout.holders(media).voters;
+        let near = Some(self.here).filter(|here| has_bucket || voters.contains(here));
+        let can_take = |node: &NodeId| Some(*node) != layout.leaving && self.is_running(*node) && self.has_media(*node);
+        begun.into_iter().chain(near).chain(voters.iter().copied()).find(can_take).unwrap_or(self.here)
     }
 }

@@ -39,10 +39,11 @@ pub(super) fn start_media_store(
     let Some(store) = opened else { return Ok(None) };
     services.media.keep_by(media::policy(config, store.clone()));
     let files = Files::new(store, services.media.clone());
+    sequencer.attach_media(files.upkeep());
     http.spawn_until_closed(Files::remove_strays_every(Arc::downgrade(&files), config.media.sweep_every.0));
     http.spawn_until_closed(Files::watch_bucket(Arc::downgrade(&files)));
     if !sequencer.nodes().is_empty() {
-        http.spawn_until_closed(Files::hand_over_when_leaving(Arc::downgrade(&files)));
+        http.spawn_until_closed(Files::keep_up(Arc::downgrade(&files), config.media.sweep_every.0));
     }
     Ok(Some(files))
 }

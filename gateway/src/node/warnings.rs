@@ -18,8 +18,9 @@ pub(super) fn of_node(
     let settings = settings.clone();
     Arc::new(move || {
         let of_store = files.upgrade().map(|files| files.bucket_warnings()).unwrap_or_default();
+        let of_files = Vec::from_iter(files.upgrade().and_then(|files| files.corruption_warning()));
         let of_trial = Vec::from_iter(is_trial.then(|| trial::NOTICE.into()));
-        [certificates.warnings(), of_store, settings.warnings(), of_trial].concat()
+        [certificates.warnings(), of_store, of_files, settings.warnings(), of_trial].concat()
     })
 }
 

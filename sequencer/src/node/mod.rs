@@ -8,6 +8,7 @@
 //! | `outbox` | Delivers effects between shards |
 //! | `erasure` | Removes erased data from the files of all replicas |
 //! | `maintenance` | Repairs corrupt files from other nodes, scrubs, and watches the disk's health |
+//! | `media` | Includes the media files in erasures and scrubs |
 //! | `memory` | One memory budget for all shards |
 
 mod erasure;
@@ -15,6 +16,7 @@ pub(crate) mod host;
 mod leadership;
 mod levels;
 mod maintenance;
+mod media;
 mod memory;
 mod outbox;
 pub(crate) mod route;
@@ -33,6 +35,7 @@ pub(crate) use host::opening::RemoteReplicas;
 pub use host::snapshot::{ConsistentSnapshot, ShardFiles, UploadPart};
 pub use host::startup::Startup;
 pub use host::stored_map::stored_cluster_map;
+pub use media::{MediaFiles, ScrubbedFile};
 pub use memory::{CacheLimit, MemoryBudget, MemoryUsage, Pressure};
 pub use route::{BucketOwner, ReplicaTasks, ShardHandle, SplitError};
 
@@ -73,6 +76,8 @@ pub struct SequencerOptions {
     /// The maximum time for which the bodies of trimmed or recalled messages stay in segment files. If no merge has
     /// removed them by then, the segments are rewritten.
     pub drop_within: Duration,
+    /// Whether the node keeps media files. An erasure then waits for [`Sequencer::attach_media`], and for their deletion.
+    pub has_media: bool,
     /// Bytes of state rows from segment files that are cached in memory, across all shards.
     pub row_cache_bytes: u64,
     /// Bytes of segment file blocks that are cached in memory, across all shards.

@@ -36,6 +36,7 @@ fn options(node: NodeId) -> SequencerOptions {
         keeps_sealed: false,
         merge_inputs: 64,
         drop_within: Duration::from_secs(3600),
+        has_media: false,
         row_cache_bytes: 1 << 20,
         block_cache_bytes: 1 << 20,
     }

@@ -51,6 +51,7 @@ pub(super) fn options(node: NodeId) -> SequencerOptions {
         keeps_sealed: false,
         merge_inputs: 16,
         drop_within: Duration::from_secs(86_400),
+        has_media: false,
         row_cache_bytes: 8 << 20,
         block_cache_bytes: 8 << 20,
     }

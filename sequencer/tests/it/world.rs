@@ -71,6 +71,7 @@ pub fn options() -> SequencerOptions {
         keeps_sealed: false,
         merge_inputs: 16,
         drop_within: Duration::from_secs(24 * 3600),
+        has_media: false,
         row_cache_bytes: 8 << 20,
         block_cache_bytes: 8 << 20,
     }

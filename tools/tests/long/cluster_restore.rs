@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use logstore::id::ConversationId;
+use logstore::id::{ConversationId, MediaId};
 use sequencer::ShardTable;
 
 use crate::support::cluster::TestCluster;
@@ -193,8 +193,11 @@ fn a_point_in_time_is_restored_with_its_media_and_without_erased_data() {
     assert_ne!(history(&cluster.machines[&4].http), history(&source.http));
     cluster.env.sign_in("alice");
     assert_eq!(cluster.env.texts(), ["in time"]);
-    let held = [1, 2, 3, 4].map(|node| snapshot(&cluster.data(node).join("media")).len());
-    assert!(held.iter().sum::<usize>() == files.len() && !held.contains(&files.len()), "{held:?}");
+    let copies = |media: &String| {
+        let path = gateway::media_file_path(MediaId(media.parse().unwrap()));
+        (1..=4).filter(|node| cluster.data(*node).join("media").join(&path).exists()).count()
+    };
+    wait_for_command("each file to be on the nodes of its shard", || files.iter().all(|media| copies(media) == 3));
     for (number, media) in files.iter().enumerate() {
         wait_for_command("the file's node to be known", || {
             cluster.env.run(&["media", "get", media, "--out", "-"]).stdout_text() == format!("file {number}")
@@ -275,7 +278,7 @@ fn replicas_without_credentials_send_their_files_straight_to_the_bucket() {
     }
     // Each shard has a file that takes two parts.
     let (source, _) = filled_node(2, 9);
-    [0, 9 << 20].into_iter().for_each(|bytes| drop(upload(&source, "alice", &noise(bytes))));
+    let [_, large] = [0, 9 << 20].map(|bytes| MediaId(upload(&source, "alice", &noise(bytes)).parse().unwrap()));
     source.save(&source.path("backups"));
     let allowed = operator.localize("--set=webhook.plain_http_hosts=127.0.0.1");
     let cluster = Restore::new(&source.path("backups"), 3, Some(1), &allowed).finish();
@@ -283,6 +286,11 @@ fn replicas_without_credentials_send_their_files_straight_to_the_bucket() {
     let key = cluster.env.data().join("keys/admin.pem");
     let save = |prefix: &str| format!("skein backup save s3://backups/{prefix} --admin-key {}", key.display());
 
+    // A restore may put a file on any node, and its way from there must not count.
+    let segments = format!("segments/{:05}", ShardTable::even(2).owner(large.home()).0);
+    let holder = (1..=3).map(|node| cluster.data(node)).find(|data| data.join(&segments).exists()).unwrap();
+    let copy = holder.join("media").join(gateway::media_file_path(large));
+    wait_for_command("the file to reach the node of its shard", || copy.exists());
     let before = bytes_between_processes(&cluster);
     // With this limit on the size of its files, the command cannot relay any.
     let output = operator.run(&format!("ulimit -f 1024; {}", save("direct")));

@@ -201,8 +201,10 @@ impl Scenario {
             call(env, "olga", "group.get", of_group.clone()),
             call(env, "olga", "group.members", of_group),
             call(env, "olga", "profile.get", json!({"names": ["erin"]})),
-            call(env, "erin", "media.get", json!({"media": self.media})),
         ];
+        // An erasure deletes the file, and the request is then refused.
+        let get = json!({"media": self.media}).to_string();
+        answers.extend(env.run(&["call", "media.get", &get, "--profile", "erin", "-o", "json"]).json());
         let messages = answers[0]["records"].as_array().unwrap().clone();
         for edited in messages.iter().filter(|record| record["changes"]["edits"].as_u64() > Some(0)) {
             let body = json!({"conversation": self.group, "seq_id": edited["seq_id"]});

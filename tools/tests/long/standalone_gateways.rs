@@ -241,7 +241,7 @@ async fn download_via(server: &str, media: MediaId) -> Result<Vec<u8>, Error> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn media_is_available_through_any_node_while_the_node_storing_it_is_up() {
+async fn media_is_available_through_any_node_even_if_the_one_that_received_it_is_down() {
     let mut cluster = tokio::task::spawn_blocking(start_cluster).await.unwrap();
     let (alice, Welcome { user, clock, .. }) = sign_in_alice(&cluster.env.listen).await.unwrap();
     let conversation = ConversationId::direct(user.id, user.id);
@@ -256,13 +256,10 @@ async fn media_is_available_through_any_node_while_the_node_storing_it_is_up() {
 
     tokio::task::block_in_place(|| stop_with_signal(&mut cluster, holder, Signal::KILL));
     let other = cluster.clients(holder % 3 + 1).to_owned();
-    wait_for("the file to be reported as unavailable", async || {
-        let error = download_via(&other, upload.media).await.unwrap_err();
-        error.to_string().contains("which stores this file, is unavailable")
-    })
-    .await;
-    tokio::task::block_in_place(|| start_again(&mut cluster, holder));
-    assert_eq!(wait_for("the file to be back", async || download_via(&other, upload.media).await).await, b"a duck");
+    assert_eq!(
+        wait_for("another node to serve the file", async || download_via(&other, upload.media).await).await,
+        b"a duck"
+    );
 }
 
 /// Connects a device of the user. Returns the connection, its stream of pushed frames and the user id.

@@ -23,7 +23,7 @@ use crate::query::{self, Answer, Query, QueryKind};
 use crate::service::{ServiceContext, is_user_id, moderation, no_such_user};
 
 /// The names of the cleanup steps, as [`Shard::erasing_waits_for`] returns them.
-const STAGES: [&str; 5] = ["seal", "copies", "segments", "journal", "replicas"];
+const STAGES: [&str; 6] = ["seal", "copies", "segments", "journal", "replicas", "media"];
 
 /// An erasure that is still in progress on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

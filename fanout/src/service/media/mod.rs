@@ -17,6 +17,7 @@
 //!   also read its earlier versions.
 
 pub(super) mod avatar;
+mod erasure;
 pub(super) mod metadata;
 mod pages;
 mod reported;
@@ -119,7 +120,7 @@ impl Media {
         };
         let signed = policy.store.upload(media, &about, expires)?;
         let begun = self.core.home_shard_of(user).look(|state| state.media(media).map(|row| row.place)).await?;
-        let place = policy.store.upload_place(begun);
+        let place = policy.store.upload_place(media, begun);
         self.execute_media_command(MediaStep::Create { media, owner: user, about, place, terms }).await?;
         Ok(Upload { media, request: signed })
     }
@@ -135,7 +136,7 @@ impl Media {
         let about = metadata::validate(about, &policy.types, self.core.limits.media_bytes)?;
         let (media, until) = (derive_media_id(owner, request), self.signed_url_expiry(policy));
         let signed = policy.store.upload(media, &about, until)?;
-        let step = PlainStep::Upload { media, owner, about, place: policy.store.upload_place(None), until };
+        let step = PlainStep::Upload { media, owner, about, place: policy.store.upload_place(media, None), until };
         self.core.execute(self.core.home_shard_of(owner), Command::Import(Box::new(Import::Plain(step)))).await?;
         Ok(Upload { media, request: signed })
     }
@@ -185,21 +186,8 @@ impl Media {
         Ok((Download { about: row.about, request }, is_only_avatar))
     }
 
-    /// Records that a file is completely stored on this node.
-    ///
-    /// Fails if the file was marked for deletion in the meantime. The caller must then remove the stored bytes. A
-    /// client may also upload the same file to two nodes. If the other node's copy arrived first, this node's copy is
-    /// removed.
-    pub async fn uploaded(&self, media: MediaId) -> Result<(), RequestError> {
-        let store = &self.policy()?.store;
-        self.record_upload(media, store.place()).await?;
-        let shard = self.core.sequencer.owner_of_media(media);
-        let is_here = shard.look(|state| state.media(media).is_none_or(|row| store.holds(row.place))).await?;
-        if is_here { Ok(()) } else { store.remove(media).await.map_err(store_error) }
-    }
-
-    /// Like [`Media::uploaded`], for a file at `place`, but never removes a copy.
-    #[doc(hidden)]
+    /// Records that a file is completely stored. Fails if the file was marked for deletion in the meantime. The caller
+    /// must then remove the stored bytes.
     pub async fn record_upload(&self, media: MediaId, place: NodeId) -> Result<(), RequestError> {
         self.execute_media_command(MediaStep::Bytes { media, place, are_there: true }).await
     }

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
 use parking_lot::Mutex;
-use sequencer::state::{MediaPage, MediaRow, SYSTEM_USER, StateView};
+use sequencer::state::{Erasure, MediaPage, MediaRow, SYSTEM_USER, StateView};
 use sequencer::{Level, MediaStep};
 use tokio::sync::Semaphore;
 
@@ -179,10 +179,11 @@ impl Media {
         media: MediaId,
         mut row: MediaRow,
         confirmed: TimeMs,
+        erasure: Option<Erasure>,
     ) -> Result<MediaRow, RequestError> {
         for _ in 0..SWEPT_PAGES_MAX {
             let Some(page) = row.pages.checked_sub(1) else { break };
-            let messages = self.find_stale_references(media, &row, confirmed).await?;
+            let messages = self.find_stale_references(media, &row, confirmed, erasure).await?;
             if messages.len() < row.messages.len() {
                 break;
             }

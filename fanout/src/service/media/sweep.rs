@@ -5,7 +5,7 @@
 //! - The sweep reads the log to learn whether a message still refers to a file. This one check handles trimmed, erased
 //!   and recalled messages.
 //! - Media is marked as abandoned in the log before any of its bytes are removed. The shard's leader decides that, and
-//!   the node that holds the bytes removes them. That node need not have a replica of the shard.
+//!   each node removes its copy. Such a node need not have a replica of the shard.
 //! - Media rows are examined in small batches. If a sweep runs out of time, the next sweep continues where it stopped.
 //!   The children of a split start from the beginning, in the next sweep.
 //! - One failure does not stop the rest of the sweep.
@@ -20,10 +20,10 @@ use hashbrown::HashMap;
 use logstore::id::{ConversationId, MediaId, NodeId, SeqId, ShardId, TimeMs};
 use parking_lot::Mutex;
 use prost::Message;
-use sequencer::state::{MediaRow, ReportLog, StateView};
+use sequencer::state::{Erasure, MediaRow, ReportLog, StateView};
 use sequencer::{Command, MediaStep, Sequencer, Shard, ShardHandle};
 
-use super::{Media, avatar};
+use super::{Media, avatar, no_such_media, stored_media_row};
 use crate::media_store::UPLOAD_TAKES;
 use crate::query::{self, Answer, Query, QueryKind};
 use crate::{Code, RequestError, extras};
@@ -167,21 +167,35 @@ impl Media {
             if !shard.leads() {
                 return Ok(false);
             }
-            self.resolve_stale_sends(media, &row, now).await?;
-            let row = self.release_stale_pages(media, row, now).await?;
-            let gone = self.find_stale_references(media, &row, now).await?;
-            let final_before = TimeMs(now.0.saturating_sub(SEND_OUTCOME_SETTLED_AFTER_MS));
-            let was_used =
-                avatar::sweep_avatar_references(&self.core, media, &row, final_before).await? || !gone.is_empty();
-            let idle_before = if was_used { TimeMs(u64::MAX) } else { self.unused_cutoff_time(now)? };
-            let is_unused = row.is_idle() && row.idle_since < idle_before;
-            if !was_used && !is_unused {
-                return Ok(false);
-            }
-            avatar::add_missing_profile_reference(&self.core, media, &row).await?;
-            self.execute_media_command(MediaStep::Release { media, messages: gone, idle_before }).await?;
+            let Some(release) = self.plan_release(media, row, now, None).await? else { return Ok(false) };
+            self.execute_media_command(release).await?;
         }
         self.remove(media).await
+    }
+
+    /// Settles a file's references, and returns the command that releases the stale ones, if one is needed. The command
+    /// marks the file for deletion if none remains. With the `erasure` of its owner, a file gets no grace period.
+    pub(super) async fn plan_release(
+        &self,
+        media: MediaId,
+        row: MediaRow,
+        now: TimeMs,
+        erasure: Option<Erasure>,
+    ) -> Result<Option<MediaStep>, RequestError> {
+        let row = self.resolve_stale_sends(media, row, now, erasure).await?;
+        let row = self.release_stale_pages(media, row, now, erasure).await?;
+        let gone = self.find_stale_references(media, &row, now, erasure).await?;
+        let settled_before = TimeMs(now.0.saturating_sub(SEND_OUTCOME_SETTLED_AFTER_MS));
+        let final_before = settled_before.max(erasure.map_or(TimeMs(0), |erasure| erasure.asked));
+        let was_used =
+            avatar::sweep_avatar_references(&self.core, media, &row, final_before).await? || !gone.is_empty();
+        let idle_before = if was_used || erasure.is_some() { TimeMs(u64::MAX) } else { self.unused_cutoff_time(now)? };
+        let is_unused = row.is_idle() && row.idle_since < idle_before;
+        if !was_used && !is_unused {
+            return Ok(None);
+        }
+        avatar::add_missing_profile_reference(&self.core, media, &row).await?;
+        Ok(Some(MediaStep::Release { media, messages: gone, idle_before }))
     }
 
     fn unused_cutoff_time(&self, now: TimeMs) -> Result<TimeMs, RequestError> {
@@ -190,13 +204,23 @@ impl Media {
     }
 
     /// Resolves old sends that referred to the file but never reported a result: looks up whether each message was
-    /// stored, and records the answer.
-    async fn resolve_stale_sends(&self, media: MediaId, row: &MediaRow, now: TimeMs) -> Result<(), RequestError> {
-        for &(message, _) in row.sending.iter().filter(|(_, since)| since.0 + SEND_OUTCOME_SETTLED_AFTER_MS < now.0) {
-            let place = self.core.shard_of(message.conversation).place_of(message).await?;
-            self.execute_media_command(MediaStep::Settle { media, message, seq: place.unwrap_or_default() }).await?;
+    /// stored, and records the answer. A send that `erasure` covers counts as old. Returns the updated row.
+    async fn resolve_stale_sends(
+        &self,
+        media: MediaId,
+        mut row: MediaRow,
+        now: TimeMs,
+        erasure: Option<Erasure>,
+    ) -> Result<MediaRow, RequestError> {
+        for (message, since) in row.sending.clone() {
+            let is_erased = erasure.is_some_and(|erasure| message.sender == erasure.user && since <= erasure.asked);
+            if is_erased || since.0 + SEND_OUTCOME_SETTLED_AFTER_MS < now.0 {
+                let seq = self.core.shard_of(message.conversation).place_of(message).await?.unwrap_or_default();
+                self.execute_media_command(MediaStep::Settle { media, message, seq }).await?;
+                row = stored_media_row(&self.core, media).await?.ok_or_else(no_such_media)?;
+            }
         }
-        Ok(())
+        Ok(row)
     }
 
     /// Returns the messages that are recorded as referring to the media file, but no longer do.
@@ -205,7 +229,11 @@ impl Media {
         media: MediaId,
         row: &MediaRow,
         confirmed: TimeMs,
+        erasure: Option<Erasure>,
     ) -> Result<Vec<(ConversationId, SeqId)>, RequestError> {
+        // The erasure may still be on its way to the message's shard.
+        let is_erased =
+            |head: &logstore::RecordHead| erasure.is_some_and(|it| head.sender == it.user && head.time <= it.asked);
         let mut gone = Vec::new();
         for &(conversation, seq) in &row.messages {
             let shard = self.core.shard_of(conversation);
@@ -221,6 +249,7 @@ impl Media {
                         gone.push((conversation, seq));
                     }
                 }
+                Ok(found) if found.iter().any(|record| is_erased(&record.head)) => gone.push((conversation, seq)),
                 Ok(found) if found.iter().any(|record| may_reappear(&record.head)) => {}
                 Ok(found) if found.iter().any(|record| extras::references_media(record, media)) => {}
                 Ok(_) => gone.push((conversation, seq)),
@@ -233,11 +262,23 @@ impl Media {
         Ok(gone)
     }
 
-    /// Deletes a media file's content from storage if the file has just been marked for deletion.
+    /// Deletes a media file's content from every node if the file has just been marked for deletion.
     pub(super) async fn remove_if_abandoned(self: Arc<Self>, media: MediaId) {
-        if let Err(fault) = self.remove(media).await {
+        let removal = async {
+            let shard = self.core.sequencer.owner_of_media(media);
+            if shard.read_linearizable(|state| state.media(media).is_some_and(|row| row.is_leaving)).await? {
+                self.remove_everywhere(media).await?;
+            }
+            Ok::<_, RequestError>(())
+        };
+        if let Err(fault) = removal.await {
             tracing::info!(%fault, %media, "cannot delete a media file; will retry");
         }
+    }
+
+    pub(super) async fn remove_everywhere(&self, media: MediaId) -> Result<(), RequestError> {
+        let removed = self.policy()?.store.remove_everywhere(media).await;
+        removed.map_err(|error| RequestError::later(Code::Busy, error.to_string(), super::STORE_RETRY_AFTER))
     }
 
     /// Deletes a file's bytes if the file is marked for deletion. A signed upload URL could recreate the file, so later

@@ -20,7 +20,7 @@ use sequencer::{Clock, ClusterNode, NodeHealth, Sequencer, Shard, SystemClock};
 
 use super::account::device;
 use super::admin::placement::{encode_split, growth_notice};
-use super::admin::{leadership, media, media_heir, membership, replica_queries, webhook};
+use super::admin::{leadership, media, membership, replica_queries, webhook};
 use super::{Answer, presence};
 use crate::backend::Caller;
 use crate::backend::ipconf::{LISTINGS_REQUEST, listings_for_peer};
@@ -59,7 +59,6 @@ async fn handle_peer_request(core: Weak<LocalCore>, mut question: Bytes) -> Resu
         Some(Operation::Receipts) => Ok(bytes::BytesMut::new()),
         Some(Operation::ListDevices) => device::list_devices_for_peer(&core, question),
         Some(Operation::CloseDevices) => device::close_devices_for_peer(&core, question),
-        Some(Operation::RemoveNode) => media_heir::stored_media_for_peer(&core, question).await,
         Some(Operation::SetWebhook) => webhook::handle_announcement(&core).await,
         _ => return Err("unknown request from a node that runs a newer version".into()),
     };
@@ -98,7 +97,7 @@ pub(super) async fn cluster_report(core: &LocalCore, _: Caller, body: Bytes) -> 
     let losses = health.map(|(map, health)| redundancy::losses(&map, &health)).unwrap_or_default();
     let gateways = gateway_status::live_gateway_reports(core.sequencer(), core.now(), &nodes);
     let (replicas, placement) = describe_placement(core.sequencer()).unwrap_or_default();
-    let notices = [media::replication_notice(core.sequencer()), growth_notice(core.sequencer(), &nodes)];
+    let notices = [media::replication_notice(core), growth_notice(core.sequencer(), &nodes)];
     let notices = notices.into_iter().flatten().collect();
     let warnings =
         nodes.iter().flat_map(warnings_of).chain(gateway_status::warnings(core.sequencer(), core.now())).collect();

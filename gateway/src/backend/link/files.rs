@@ -142,29 +142,29 @@ impl ClientStreamingService<FilePart> for FileMethod {
 /// The other nodes, reached on their cluster ports.
 pub(crate) struct FilePeers {
     sequencer: Weak<Sequencer>,
-    connections: FileConnections,
+    connections: Arc<FileConnections>,
 }
 
 impl FilePeers {
     pub(crate) fn new(sequencer: &Arc<Sequencer>) -> FilePeers {
-        FilePeers { sequencer: Arc::downgrade(sequencer), connections: FileConnections::default() }
-    }
-
-    async fn connect(&self, node: NodeId) -> Result<LinkTarget, String> {
-        let channel = self.sequencer.upgrade().and_then(|sequencer| sequencer.link_channel(node));
-        Ok(LinkTarget::of_peer(node, channel.ok_or("it is not a node of this cluster")?))
+        FilePeers { sequencer: Arc::downgrade(sequencer), connections: Arc::default() }
     }
 }
 
 impl Peers for FilePeers {
-    fn running(&self, node: NodeId) -> Option<Peer> {
-        let sequencer = self.sequencer.upgrade().filter(|sequencer| sequencer.hears(node))?;
+    fn describe(&self, node: NodeId) -> Option<Peer> {
+        let sequencer = self.sequencer.upgrade()?;
         let known = Some(NodeMetadata::of(node, &sequencer)).filter(|known| !known.version.is_empty())?;
-        let relays = NodeMetadata::media_store_of(node, &sequencer).is_some();
-        Some(Peer { url: Some(known.media).filter(|url| !url.is_empty()), relays })
+        let store = NodeMetadata::media_store_of(node, &sequencer);
+        Some(Peer { url: Some(known.media).filter(|url| !url.is_empty()), store })
     }
 
-    fn call(&self, node: NodeId, call: FileCall, content: Option<Chunks>) -> BoxFuture<'_, FileResult> {
-        async move { self.connections.call(node, self.connect(node), call, content).await? }.boxed()
+    fn call(&self, node: NodeId, call: FileCall, content: Option<Chunks>) -> BoxFuture<'static, FileResult> {
+        let (sequencer, connections) = (self.sequencer.clone(), self.connections.clone());
+        let connect = async move {
+            let channel = sequencer.upgrade().and_then(|sequencer| sequencer.link_channel(node));
+            Ok(LinkTarget::of_peer(node, channel.ok_or("it is not a node of this cluster")?))
+        };
+        async move { connections.call(node, connect, call, content).await? }.boxed()
     }
 }

@@ -47,6 +47,8 @@ struct Published {
     metadata: NodeMetadata,
     #[serde(default)]
     media_store: String,
+    #[serde(default)]
+    replicates_media: bool,
 }
 
 impl Published {
@@ -66,6 +68,12 @@ impl NodeMetadata {
     /// Where `node` keeps media files. `None` if it has media disabled, or runs a release that does not say.
     pub(crate) fn media_store_of(node: NodeId, sequencer: &Sequencer) -> Option<StoreKind> {
         StoreKind::from_name(&Published::of(node, sequencer).media_store)
+    }
+
+    /// Whether `node` runs a release before 0.5.0, and has files in its directory that may have no other copy.
+    pub(crate) fn has_unreplicated_media(node: NodeId, sequencer: &Sequencer) -> bool {
+        let Published { media_store, replicates_media, .. } = Published::of(node, sequencer);
+        !replicates_media && StoreKind::from_name(&media_store).is_some_and(|store| store != StoreKind::S3)
     }
 }
 
@@ -119,7 +127,8 @@ impl NodeInfo {
             version: VERSION.into(),
             media: self.media,
         };
-        let known = Published { metadata, media_store: store.map_or("", StoreKind::name).into() };
+        let known =
+            Published { metadata, media_store: store.map_or("", StoreKind::name).into(), replicates_media: true };
         let known = serde_json::to_string(&known).expect("the node's details serialize to JSON");
         while let Some(sequencer) = sequencer.upgrade() {
             match sequencer.tell(&metadata_key(self.node), Some(&known)).await {

@@ -1,6 +1,6 @@
-//! Sends a file from the directory of its node straight to the bucket of a backup.
+//! Sends a file from the directory of a node that has it straight to the bucket of a backup.
 //!
-//! Invariant: the file is checked against its hash before its first part is sent.
+//! Invariant: the file is checked against its hash, and repaired if need be, before its first part is sent.
 
 use std::sync::Arc;
 
@@ -19,11 +19,16 @@ impl Files {
         media: MediaId,
         part: UploadPart,
     ) -> Result<Option<String>, RequestError> {
-        let holder = self.row(media).await?.and_then(|row| self.store.nodes.holder(row.place));
         let UploadPart { offset, bytes, url } = part;
         let call = FileCall { offset, length: bytes.into(), backup_url: url, ..FileCall::new(Action::BackUp, media) };
-        let tag = self.call_node(holder.ok_or_else(not_in_directory)?, call).await?.bytes;
-        Ok((!tag.is_empty()).then(|| String::from_utf8_lossy(&tag).into_owned()))
+        let nodes = &self.store.nodes;
+        for node in std::iter::once(nodes.here).chain(self.possible_sources(media)) {
+            if nodes.is_running(node) && self.call_node(node, FileCall::new(Action::Size, media)).await.is_ok() {
+                let tag = self.call_node(node, call).await?.bytes;
+                return Ok((!tag.is_empty()).then(|| String::from_utf8_lossy(&tag).into_owned()));
+            }
+        }
+        Err(not_in_directory())
     }
 
     pub(super) async fn back_up_here(&self, call: FileCall) -> FileResult {
@@ -32,7 +37,7 @@ impl Files {
         let length = row.about.size.saturating_sub(offset).min(bytes.into()) as usize;
         let read = async {
             if offset == 0 {
-                self.require_intact(media, &row).await?;
+                self.verify_or_repair(media, &row).await?;
             }
             let read =
                 move |files: &MediaDirectory| files.find(media)?.map(|file| file.read(offset, length)).transpose();
@@ -44,5 +49,5 @@ impl Files {
 }
 
 fn not_in_directory() -> RequestError {
-    RequestError::new(Code::BadField, "the media file is not in its node's directory")
+    RequestError::new(Code::BadField, "the media file is in no running node's directory")
 }

@@ -4,24 +4,31 @@
 //! |---|---|
 //! | `read` | finds a file in the directory, in the bucket or on another node |
 //! | `upload` | routes an upload to its node, and stores it there |
+//! | `copies` | sends an upload to the other nodes of its shard, and waits for a majority |
+//! | `catch_up` | decides when to compare this node's files with those of the others |
+//! | `compare` | does so, fetches the files that this node lacks, and drops those that it no longer needs |
+//! | `upkeep` | verifies and repairs the files in a scrub, and deletes those of an erased user |
 //! | `avatar` | copies a picture without its location |
 //! | `scan` | visits the files in the directory, and deletes stray ones |
-//! | `handover` | copies them to the heir of a node that leaves |
 //! | `to_bucket` | moves them to S3 |
 //! | `backup` | sends them to the bucket of a backup |
 //! | `watch` | checks the bucket at intervals |
 
 mod avatar;
 mod backup;
-mod handover;
+mod catch_up;
+mod compare;
+mod copies;
 mod read;
 mod scan;
 mod to_bucket;
+mod upkeep;
 mod upload;
 mod watch;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use fanout::media_store::UPLOAD_TAKES;
 use fanout::service::Media;
@@ -33,6 +40,7 @@ use parking_lot::Mutex;
 use sequencer::Sequencer;
 use sequencer::state::MediaRow;
 
+use self::catch_up::CatchUp;
 use super::call::{Action, Chunks, FileCall, FileReply, FileResult, SignedFiles, no_such_media, unavailable};
 use super::node_store::NodeStore;
 use crate::wire::proto::MediaMove;
@@ -40,6 +48,9 @@ use crate::wire::proto::MediaMove;
 pub(crate) struct Files {
     store: Arc<NodeStore>,
     service: Arc<Media>,
+    catch_up: Arc<CatchUp>,
+    /// The number of corrupt files that the latest scrub could not repair.
+    unrepaired: AtomicU64,
     /// The progress of the latest move to the bucket since this process started.
     moved: Mutex<Option<MediaMove>>,
     is_bucket_failing: Mutex<bool>,
@@ -52,6 +63,8 @@ impl Files {
         Arc::new(Files {
             store,
             service,
+            catch_up: Arc::default(),
+            unrepaired: AtomicU64::new(0),
             moved: Mutex::default(),
             is_bucket_failing: Mutex::default(),
             inspected_avatars: Mutex::default(),
@@ -72,10 +85,18 @@ impl Files {
     pub(crate) async fn call_here(self: &Arc<Self>, call: FileCall, content: Option<Chunks>) -> FileResult {
         match call.action() {
             Action::Size | Action::Read => self.read_here(&call).await?.ok_or_else(no_such_media),
-            Action::UploadOffset | Action::Upload | Action::Copy => {
+            Action::UploadOffset | Action::Upload => {
                 let row = self.live_row(MediaId(call.media)).await?;
                 self.upload_here(&call, &row, content).await
             }
+            Action::Copy => self.receive_copy(MediaId(call.media), or_empty(content)).await.map(done),
+            Action::List => self.list_here(call.offset).await,
+            Action::Confirm => self.confirm_copy(MediaId(call.media)).await.map(done),
+            Action::CatchUp => {
+                self.catch_up.request();
+                Ok(FileReply::default())
+            }
+            Action::Delete => self.delete_here(MediaId(call.media)).await.map(done),
             Action::StartMove => self.start_move().and_then(|()| self.move_progress()),
             Action::MoveProgress => self.move_progress(),
             Action::BackUp => self.back_up_here(call).await,
@@ -124,6 +145,10 @@ impl SignedFiles for Files {
     fn call_signed(&self, call: FileCall, content: Option<Chunks>) -> BoxFuture<'_, FileResult> {
         self.verify_and_route(call, content).boxed()
     }
+}
+
+fn done((): ()) -> FileReply {
+    FileReply::default()
 }
 
 fn or_empty(content: Option<Chunks>) -> Chunks {

@@ -5,25 +5,39 @@
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
-use logstore::id::MediaId;
+use logstore::id::{MediaId, NodeId};
 use sequencer::state::MediaRow;
 
 use super::Files;
 use crate::media::call::{Action, CHUNK_BYTES, FileCall, FileReply, FileResult, unavailable};
 use crate::media::directory::{MediaDirectory, UploadError};
-use crate::media::node_store::{bucket_error, node_down_error};
+use crate::media::node_store::bucket_error;
+use crate::media::nodes::BUCKET;
 
 impl Files {
     /// Reads a chunk for a backup. `None` if no directory is meant to have the file: it is deleted, given up or in S3.
     pub(crate) async fn read_for_backup(&self, media: MediaId, offset: u64) -> Result<Option<Bytes>, RequestError> {
         let Some(row) = self.row(media).await?.filter(MediaRow::is_there) else { return Ok(None) };
-        let place = self.store.current_place(media, &row).await.ok();
-        if place.and_then(|place| self.store.nodes.holder(place)).is_none() {
+        if self.store.current_place(media, &row).await.ok().is_none_or(|place| place == BUCKET) {
             return Ok(None);
         }
         let length = row.about.size.saturating_sub(offset);
-        let call = FileCall { offset, length, ..FileCall::new(Action::Read, media) };
-        Ok(Some(if length == 0 { Bytes::new() } else { self.read_anywhere(call).await?.bytes }))
+        if length == 0 {
+            return Ok(Some(Bytes::new()));
+        }
+        let is_given_up = || self.store.nodes.map().is_some_and(|map| map.has_given_up_media(row.place));
+        match self.read_anywhere(FileCall { offset, length, ..FileCall::new(Action::Read, media) }).await {
+            Err(fault) if fault.code == Code::NoSuchMedia && is_given_up() => Ok(None),
+            read => read.map(|reply| Some(reply.bytes)),
+        }
+    }
+
+    /// The other nodes that may have a file, the likeliest first. Those that are down come last.
+    pub(super) fn possible_sources(&self, media: MediaId) -> Vec<NodeId> {
+        let nodes = &self.store.nodes;
+        let (layout, mut others) = (nodes.layout(), nodes.others());
+        others.sort_by_cached_key(|node| (!nodes.is_running(*node), !layout.holders(media).voters.contains(node)));
+        others
     }
 
     pub(super) async fn read_anywhere(&self, call: FileCall) -> FileResult {
@@ -31,18 +45,14 @@ impl Files {
             Ok(Some(reply)) => return Ok(reply),
             missed => missed.err(),
         };
-        let nodes = &self.store.nodes;
-        let holder = nodes.holder(self.live_row(MediaId(call.media)).await?.place);
-        // After the holder, ask the others: a node that got a new disk has left its files with its heir.
-        let mut asked = if holder.is_none() && self.has_bucket() { Vec::new() } else { nodes.others() };
-        asked.sort_by_key(|node| Some(*node) != holder);
-        if let Some(holder) = holder.filter(|holder| *holder != nodes.here && !asked.contains(holder)) {
-            failure = Some(match nodes.peers.running(holder) {
-                Some(_) => unavailable(format!("node {holder}, which stores this file, must be upgraded to relay it")),
-                None => node_down_error(holder),
-            });
-        }
-        for node in asked {
+        let (nodes, media) = (&self.store.nodes, MediaId(call.media));
+        let is_only_in_bucket = self.live_row(media).await?.place == BUCKET && self.has_bucket();
+        for node in if is_only_in_bucket { Vec::new() } else { self.possible_sources(media) } {
+            if !nodes.is_running(node) {
+                return Err(
+                    failure.unwrap_or_else(|| unavailable(format!("node {node}, which may have this file, is down")))
+                );
+            }
             match nodes.peers.call(node, call.clone(), None).await {
                 Ok(reply) => return Ok(reply),
                 Err(fault) if fault.code == Code::NoSuchMedia => {}

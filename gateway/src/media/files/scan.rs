@@ -1,5 +1,5 @@
 //! Visits the files in this node's directory, and deletes those that the media sweep does not know to be here: copies
-//! from a cancelled removal, and parts of uploads that were completed elsewhere.
+//! of deleted files, and parts of uploads that were completed elsewhere.
 //!
 //! Invariants: a scan holds the ids of one subdirectory at a time. A complete file is deleted only if the log says that
 //! it is deleted, never because the log does not know it.
@@ -47,18 +47,6 @@ impl Files {
             }
         }
         Ok(false)
-    }
-
-    /// Returns those of `wanted` that are in the directory or, if `wanted` is empty, one file of each subdirectory.
-    pub(crate) async fn sample(&self, mut wanted: Vec<u64>) -> Result<Vec<u64>, RequestError> {
-        self.on_disk(move |directory| {
-            if wanted.is_empty() {
-                return Ok(directory.sample()?.into_iter().map(|media| media.0).collect());
-            }
-            wanted.retain(|media| directory.find(MediaId(*media)).is_ok_and(|file| file.is_some()));
-            Ok(wanted)
-        })
-        .await
     }
 
     /// Deletes stray files at intervals, for as long as `files` exists.

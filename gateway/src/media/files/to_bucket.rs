@@ -6,6 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
+use fanout::media_store::MediaStore;
 use fanout::{Code, RequestError};
 use logstore::id::MediaId;
 use sequencer::state::MediaRow;
@@ -53,7 +54,11 @@ impl Files {
                 outcome = Err(fault);
                 continue;
             }
-            self.move_to_bucket(media, &row).await?;
+            // Another node may have moved its copy already.
+            match self.store.has(media, &row.about).await.map_err(bucket_error)? {
+                true => self.on_disk(move |directory| directory.remove(media)).await?,
+                false => self.move_to_bucket(media, &row).await?,
+            }
             // Another node may have deleted the file from the bucket before it arrived.
             if self.row(media).await?.is_some_and(|row| !row.is_there()) {
                 self.store.remove_abandoned(media).await?;

@@ -135,7 +135,6 @@ async fn forget_removed_nodes(sequencer: &Sequencer, map: &ClusterMap) {
     }
     for node in map.removed().iter().map(|removed| removed.node) {
         set_metadata(sequencer, &about::metadata_key(node), None).await;
-        set_metadata(sequencer, &Sequencer::media_handover_key(node), None).await;
         set_metadata(sequencer, &core_addresses::metadata_key(node), None).await;
     }
 }

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use logstore::id::NodeId;
 
-use super::execute_on_shard;
+use super::{execute_on_shard, media};
 use crate::Command;
 use crate::raft::transport::Transport;
 use crate::shard::Shard;
@@ -24,6 +24,7 @@ pub(super) async fn confirm_erasures_once(
     shards: &[Arc<Shard>],
     meta: Option<&Arc<Shard>>,
     transport: Option<&dyn Transport>,
+    has_media: bool,
 ) {
     let are_holders_current = match meta {
         Some(meta) => look_up_data_holders(shards, meta).await,
@@ -41,7 +42,7 @@ pub(super) async fn confirm_erasures_once(
             shards
                 .iter()
                 .filter(|shard| shard.leads() && !awaits_ancestor(shard))
-                .map(|shard| complete_confirmed_erasures(shard)),
+                .map(|shard| complete_confirmed_erasures(shard, has_media)),
         )
         .await;
     }
@@ -80,10 +81,10 @@ async fn query_node_erasure_progress(shards: &[Arc<Shard>], transport: &dyn Tran
     }
 }
 
-async fn complete_confirmed_erasures(shard: &Shard) {
+async fn complete_confirmed_erasures(shard: &Shard, has_media: bool) {
     let listed = shard.read(|state, _| state.erasures().list().to_vec());
     for erasure in listed {
-        if !shard.replicas_pending(&erasure).is_empty() {
+        if !shard.replicas_pending(&erasure).is_empty() || has_media && media::is_pending(shard, &erasure) {
             continue;
         }
         let Erasure { user, upto, .. } = erasure;

@@ -3,6 +3,7 @@
 //! ```text
 //!   the leader (`copies`)      from level 2: finds copies of the user's words and logs their redaction
 //!   every replica (`clean`)    sealed --> copies found --> segments rewritten --> store removed --> journal zeroed
+//!   the leader (`media`)       on the user's own shard: has their media files deleted
 //!   the leader (`confirm`)     asks all members until each is clean --> Erased: no longer listed
 //! ```
 //!
@@ -16,17 +17,19 @@ mod clean;
 mod confirm;
 mod copies;
 mod journal;
+mod media;
 pub(crate) mod periodic;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::select;
+use futures::future::{OptionFuture, join, select};
 use logstore::id::LogIndex;
 use tokio::sync::Notify;
 
 use crate::node::host::replicas::HostedReplicas;
+use crate::node::maintenance::Maintenance;
 use crate::raft::transport::Transport;
 use crate::shard::Shard;
 use crate::shard::sealing::erasures_pending_locally;
@@ -44,16 +47,30 @@ struct ReplicaWithErasedData {
     upto: LogIndex,
 }
 
-/// Drives the erasures of a node's replicas until the node stops. `transport` is `None` on a standalone node.
-pub(crate) async fn run(replicas: Arc<HostedReplicas>, transport: Option<Arc<dyn Transport>>) {
-    // Search for copies of erased text concurrently with the cleanup. Running them in sequence could deadlock: this
-    // node's cleanup may wait for another leader's search, while that leader's cleanup waits for this node's search.
-    let search = Notify::new();
-    let cleaning = pin!(run_erasure_cleanup_loop(&replicas, transport.as_deref(), &search));
-    select(cleaning, pin!(copies::run_erased_copy_search_loop(&replicas, &search))).await;
+/// The signals that start the leader's steps.
+struct LeaderSteps {
+    search: Notify,
+    /// `None` if the node keeps no media files.
+    media: Option<Notify>,
 }
 
-async fn run_erasure_cleanup_loop(replicas: &HostedReplicas, transport: Option<&dyn Transport>, search: &Notify) {
+/// Drives the erasures of a node's replicas until the node stops. `transport` is `None` on a standalone node, and
+/// `media` if the node keeps no media files.
+pub(crate) async fn run(
+    replicas: Arc<HostedReplicas>,
+    transport: Option<Arc<dyn Transport>>,
+    media: Option<Arc<Maintenance>>,
+) {
+    // Search for copies of erased text concurrently with the cleanup. Running them in sequence could deadlock: this
+    // node's cleanup may wait for another leader's search, while that leader's cleanup waits for this node's search.
+    let steps = LeaderSteps { search: Notify::new(), media: media.is_some().then(Notify::new) };
+    let cleaning = pin!(run_erasure_cleanup_loop(&replicas, transport.as_deref(), &steps));
+    let searching = copies::run_erased_copy_search_loop(&replicas, &steps.search);
+    let deleting = media.as_deref().zip(steps.media.as_ref()).map(|(node, asked)| media::run(&replicas, node, asked));
+    select(cleaning, pin!(join(searching, OptionFuture::from(deleting)))).await;
+}
+
+async fn run_erasure_cleanup_loop(replicas: &HostedReplicas, transport: Option<&dyn Transport>, steps: &LeaderSteps) {
     while !replicas.is_stopping() {
         // Read on a blocking thread, because the read waits for the state lock and would otherwise stall an async
         // worker.
@@ -65,12 +82,12 @@ async fn run_erasure_cleanup_loop(replicas: &HostedReplicas, transport: Option<&
             // status stays current.
             let rounds = async {
                 loop {
-                    run_erasure_search_and_confirm_once(replicas, &erasing, transport, search).await;
+                    run_erasure_search_and_confirm_once(replicas, &erasing, transport, steps).await;
                 }
             };
             select(pin!(clean::clean(replicas, &unclean)), pin!(rounds)).await;
         }
-        run_erasure_search_and_confirm_once(replicas, &erasing, transport, search).await;
+        run_erasure_search_and_confirm_once(replicas, &erasing, transport, steps).await;
     }
 }
 
@@ -78,11 +95,12 @@ async fn run_erasure_search_and_confirm_once(
     replicas: &HostedReplicas,
     erasing: &[Arc<Shard>],
     transport: Option<&dyn Transport>,
-    search: &Notify,
+    steps: &LeaderSteps,
 ) {
     if !erasing.is_empty() {
-        search.notify_one();
-        confirm::confirm_erasures_once(erasing, replicas.meta(), transport).await;
+        steps.search.notify_one();
+        confirm::confirm_erasures_once(erasing, replicas.meta(), transport, steps.media.is_some()).await;
+        steps.media.iter().for_each(Notify::notify_one);
     }
     runtime::sleep(POLL_INTERVAL).await;
 }

@@ -243,10 +243,11 @@ impl ShardOpener {
         router.serve_peers(&self.others.replicas);
         self.maintenance.start(Arc::downgrade(&self.replicas), self.others.replicas.clone());
         let removal = RemovalSchedule { drop_within: self.options.drop_within };
+        let media = self.options.has_media.then(|| self.maintenance.clone());
         let mut running = RunningTasks {
             opener: Some(self.clone()),
             others: vec![
-                runtime::spawn(erasure::run(self.replicas.clone(), transport)),
+                runtime::spawn(erasure::run(self.replicas.clone(), transport, media)),
                 runtime::spawn(erasure::periodic::run(self.replicas.clone(), removal)),
             ],
             replicas: self.others.replicas.clone(),

@@ -27,7 +27,7 @@ use parking_lot::Mutex;
 
 use crate::cluster::ReplicaLoad;
 use crate::health::NodeHealth;
-use crate::node::Sequencer;
+use crate::node::{MediaFiles, Sequencer};
 use crate::raft::transport::Transport;
 use crate::rpc::RequestHandler;
 use crate::rpc::codec::maintenance::MaintenanceRequest;
@@ -53,6 +53,7 @@ pub(crate) struct Maintenance {
     scrubber: Scrubber,
     disk: Mutex<DiskHealth>,
     load_source: OnceLock<Box<LoadSource>>,
+    pub(super) media: OnceLock<Box<dyn MediaFiles>>,
     is_stopping: AtomicBool,
     /// The scrubber's task. It writes files, and must therefore end before the node stops.
     scrubbing: Mutex<Option<Task<()>>>,
@@ -76,6 +77,7 @@ impl Maintenance {
             scrubber: Scrubber::default(),
             disk: Mutex::default(),
             load_source: OnceLock::new(),
+            media: OnceLock::new(),
             is_stopping: AtomicBool::new(false),
             scrubbing: Mutex::default(),
         });

@@ -1,4 +1,4 @@
-//! The scrubber: verifies every manifest, segment and state store of the node, at a limited rate.
+//! The scrubber: verifies every manifest, segment, state store and media file of the node, at a limited rate.
 //!
 //! Invariants:
 //!
@@ -10,6 +10,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use futures::StreamExt;
 use logstore::segment::{Segment, SegmentInfo};
 use logstore::{Journal, SegmentSet};
 use parking_lot::Mutex;
@@ -108,7 +109,7 @@ impl Scrubber {
 pub(super) async fn run(maintenance: Weak<Maintenance>) {
     while let Some(node) = maintenance.upgrade().filter(|node| !node.is_stopping()) {
         match node.scrubber.try_begin(Instant::runtime_now()) {
-            Ok(()) => drop(runtime::blocking(move || CpuTimeCounter::new("scrub").measure(|| scrub_node(&node))).await),
+            Ok(()) => scrub_node(node).await,
             Err(wait) => {
                 let signal = node.scrubber.signal.clone();
                 drop(node);
@@ -118,17 +119,30 @@ pub(super) async fn run(maintenance: Weak<Maintenance>) {
     }
 }
 
-fn scrub_node(node: &Maintenance) {
-    let limiter = RateLimiter::new(node.scrubber.schedule.lock().bytes_per_second);
-    let mut scrub = Scrub { node, limiter };
-    for core in node.running_replicas() {
-        scrub.shard(&core);
-    }
+async fn scrub_node(node: Arc<Maintenance>) {
+    let (bytes_per_second, blocking) = (node.scrubber.schedule.lock().bytes_per_second, node.clone());
+    let scrub_replicas = move || {
+        let mut scrub = Scrub { node: &blocking, limiter: RateLimiter::new(bytes_per_second) };
+        CpuTimeCounter::new("scrub").measure(|| blocking.running_replicas().iter().for_each(|core| scrub.shard(core)));
+    };
+    let _ = runtime::blocking(scrub_replicas).await;
+    scrub_media(&node, bytes_per_second).await;
     node.scrubber.progress.lock().is_running = false;
     if !node.is_stopping() {
         let ScrubProgress { files, findings, .. } = node.scrubber.progress();
         tracing::info!(files, corrupt = findings, "the scrub has checked all stored files");
         metrics::counter!("skein_scrubs_total").increment(1);
+    }
+}
+
+async fn scrub_media(node: &Maintenance, bytes_per_second: u64) {
+    let Some(mut files) = node.media.get().map(|media| media.scrub()) else { return };
+    while !node.is_stopping()
+        && let Some(file) = files.next().await
+    {
+        node.scrubber.record_scrubbed_file(file.was_corrupt);
+        let pause = Duration::from_secs_f64(file.bytes as f64 / bytes_per_second.max(1) as f64);
+        runtime::within(pause, node.scrubber.signal.notified()).await;
     }
 }
 

@@ -40,6 +40,8 @@ struct ErasureState {
     others: BTreeMap<NodeId, Result<LogIndex, PendingReason>>,
     /// The nodes on which the cluster map lists a replica of the shard. `None` if any node may hold one.
     holders: Option<BTreeSet<NodeId>>,
+    /// The erasures for which this replica has seen the user's media files deleted.
+    media_erased: Vec<Erasure>,
 }
 
 impl ErasureProgress {
@@ -92,6 +94,17 @@ impl ErasureProgress {
 
     pub(crate) fn set_data_holders(&self, nodes: BTreeSet<NodeId>) {
         self.0.lock().holders = Some(nodes);
+    }
+
+    /// Records that the media files of `erasure` are deleted, and forgets the erasures that are no longer `listed`.
+    pub(crate) fn record_media_erased(&self, erasure: Erasure, listed: &[Erasure]) {
+        let mut known = self.0.lock();
+        known.media_erased.retain(|earlier| listed.contains(earlier));
+        known.media_erased.push(erasure);
+    }
+
+    pub(crate) fn has_erased_media(&self, erasure: &Erasure) -> bool {
+        self.0.lock().media_erased.contains(erasure)
     }
 
     fn pending_replicas(&self, here: NodeId, members: &[NodeId], upto: LogIndex) -> Vec<PendingReplica> {

@@ -56,6 +56,7 @@ fn options(node: NodeId) -> SequencerOptions {
         // thread for segment writes, and the simulation has only one thread.
         merge_inputs: 64,
         drop_within: Duration::from_secs(86_400),
+        has_media: false,
         row_cache_bytes: 8 << 20,
         block_cache_bytes: 8 << 20,
     }

@@ -1,7 +1,7 @@
 //! The cluster membership changes that an operator can request, and the rules that accept or refuse them.
 //!
 //! Invariants: one change is in progress at a time. Repeating an accepted change leaves the map as it is, unless the
-//! repetition makes another choice for the media files.
+//! repetition gives up the media files.
 
 use std::fmt;
 
@@ -85,10 +85,8 @@ impl NodeRemoval {
 
 /// Validates the membership change `change`, and returns the cluster map that results from accepting it.
 pub fn decide(map: &ClusterMap, change: Change, health: &ClusterHealth) -> Result<ClusterMap, ChangeRefused> {
-    if let Change::Remove { node, media } | Change::Replace { node, media, .. } = change
-        && let Some(removed) = map.removed.iter().find(|removed| removed.node == node)
-    {
-        return if is_new_choice(media, removed.media) { Err(ChangeRefused::Removed(node)) } else { Ok(map.clone()) };
+    if matches!(change, Change::Remove { .. } | Change::Replace { .. }) && map.is_removed(change.node()) {
+        return Ok(map.clone());
     }
     let state = state_of_member(map, change.node())?;
     let next = match change {
@@ -136,11 +134,8 @@ fn apply_node_removal(
 ) -> Result<ClusterMap, ChangeRefused> {
     let node = removal.node;
     if let Some(running) = map.removal.filter(|running| is_same_removal_request(removal, *running)) {
-        if !is_new_choice(removal.media, running.media) {
-            return Ok(map.clone());
-        }
-        check_media_disposition(map, removal, health)?;
-        return Ok(ClusterMap { removal: Some(NodeRemoval { media: removal.media, ..running }), ..map.clone() });
+        let media = if removal.media == MediaDisposition::GivenUp { removal.media } else { running.media };
+        return Ok(ClusterMap { removal: Some(NodeRemoval { media, ..running }), ..map.clone() });
     }
     if let Some(other) = map.change_in_progress().filter(|other| *other != Change::Drain { node }) {
         return Err(ChangeRefused::Conflict(other));
@@ -158,7 +153,6 @@ fn apply_node_removal(
         targets::check_node_can_be_evacuated(map, node, health)?;
         check_node_can_leave_safely(map, &placement::recompute_replica_placement(outcome), node, health)?;
     }
-    check_media_disposition(map, removal, health)?;
     Ok(next)
 }
 
@@ -166,12 +160,6 @@ fn apply_node_removal(
 fn is_same_removal_request(requested: NodeRemoval, running: NodeRemoval) -> bool {
     let has_got_successor = requested.successor == Successor::Awaited && running.successor != Successor::Nobody;
     requested.node == running.node && (requested.successor == running.successor || has_got_successor)
-}
-
-/// Whether the operator has made a new choice for a removed node's media files: `requested` either names a node to take
-/// them over or abandons them, and it differs from `recorded`.
-fn is_new_choice(requested: MediaDisposition, recorded: MediaDisposition) -> bool {
-    matches!(requested, MediaDisposition::Heir(_) | MediaDisposition::GivenUp) && requested != recorded
 }
 
 fn cancel_node_change(map: &ClusterMap, node: NodeId, state: NodeState) -> Result<ClusterMap, ChangeRefused> {
@@ -207,19 +195,6 @@ fn check_another_voter_can_lead(map: &ClusterMap, node: NodeId, health: &Cluster
     let can_lead = |voter: NodeId| voter != node && check_node_can_take_over(map, voter, health).is_ok();
     let has_leader = map.plan.voters.iter().any(|voter| can_lead(voter.node()));
     if has_leader { Ok(()) } else { Err(ChangeRefused::NoOtherLeader(node)) }
-}
-
-fn check_media_disposition(
-    map: &ClusterMap,
-    removal: NodeRemoval,
-    health: &ClusterHealth,
-) -> Result<(), ChangeRefused> {
-    match removal.media {
-        MediaDisposition::Undecided => Err(ChangeRefused::MediaUndecided(removal.node)),
-        MediaDisposition::Heir(heir) if heir == removal.node => Err(ChangeRefused::OwnHeir(heir)),
-        MediaDisposition::Heir(heir) => check_node_can_take_over(map, heir, health),
-        MediaDisposition::NoFiles | MediaDisposition::GivenUp => Ok(()),
-    }
 }
 
 /// Checks that `node` can take over work or data from another node.

@@ -46,25 +46,18 @@ pub enum ChangeRefused {
         /// The voters that do not respond, in the set of voters that would lack a quorum.
         silent: Vec<NodeId>,
     },
-    /// The operator has neither assigned the node's media files to another node (an heir) nor declared them abandoned.
-    #[error("node {0} has media files in its data directory: copy them to another node and name it, or give them up")]
-    MediaUndecided(NodeId),
-    /// A node was named as its own heir (the node that takes over its media files).
-    #[error("node {0} cannot inherit its own media files")]
-    OwnHeir(NodeId),
-    /// The replacement node, or the node that is to take over the media files (the heir), is drained or being removed.
+    /// The replacement node is drained or being removed.
     #[error("node {node} cannot take over, because it is {}", .state.name())]
     TargetOutOfService {
-        /// The node that is to replace the removed node, or to take over its media files.
+        /// The node that is to replace the removed node.
         node: NodeId,
         /// Its state.
         state: NodeState,
     },
-    /// The node that is to replace the removed node, or to take over its media files, has no free disk space.
+    /// The node that is to replace the removed node has no free disk space.
     #[error("node {0} cannot take over, because its disk is full or it has no file descriptor left")]
     TargetFull(NodeId),
-    /// The node does not answer. It is either the replacement node, or the node chosen to take over the media files
-    /// (the heir).
+    /// The replacement node does not answer.
     #[error("node {0} cannot take over, because it does not answer")]
     TargetSilent(NodeId),
     /// The node is not being drained, removed or replaced.

@@ -106,26 +106,28 @@ fn the_meta_shard_has_at_most_five_voters_and_keeps_them() {
 fn a_removal_waits_for_the_drain_and_for_every_shard_at_each_stage() {
     let state = |map: &ClusterMap| map.state_of(NodeId(3));
     let advance = |map: &ClusterMap| lifecycle::advance(map, |_| false);
-    let draining = advance(&accept(&cluster_of(3), remove(3, MediaDisposition::Heir(NodeId(1)))));
+    let draining = advance(&accept(&cluster_of(3), remove(3, MediaDisposition::Replicated)));
     assert_eq!((state(&draining), voters(&draining)), (Some(NodeState::Draining), vec![1, 2]));
     assert_eq!(state(&advance(&reach_plan(draining.clone()))), Some(NodeState::Draining));
     let drained = lifecycle::advance(&draining, |_| true);
     assert_eq!(state(&advance(&drained)), Some(NodeState::Drained), "a shard has not demoted the node yet");
-    let retiring = advance(&reach_plan(drained));
+    let retiring = advance(&reach_plan(drained.clone()));
     assert_eq!((state(&advance(&retiring)), retiring.plan.replicas.len()), (Some(NodeState::Retiring), 2));
     let refused = change::decide(&retiring, cancel(3), &all_answer_but(&[]));
     assert_eq!(refused, Err(ChangeRefused::TooLateToCancel(NodeId(3))));
-    let removed = advance(&reach_plan(retiring));
+    let removed = advance(&reach_plan(retiring.clone()));
     assert_eq!(removed.progress(NodeId(3)).unwrap().stage, ChangeStage::Removed);
-    assert_eq!(removed.media_holder(NodeId(3)), Some(NodeId(1)));
+    let awaiting = [&drained, &retiring, &removed].map(ClusterMap::node_awaiting_media);
+    assert_eq!(awaiting, [Some(NodeId(3)), None, None]);
 }
 
 #[test]
 fn media_follows_a_chain_of_heirs_until_it_is_given_up() {
     let map = settle(accept(&cluster_of(4), remove(4, MediaDisposition::Heir(NodeId(3)))));
     let inherited = settle(accept(&map, remove(3, MediaDisposition::Heir(NodeId(2)))));
-    assert_eq!([1, 3, 4].map(|node| inherited.media_holder(NodeId(node))), [1, 2, 2].map(|node| Some(NodeId(node))));
-    assert_eq!(settle(accept(&map, remove(3, MediaDisposition::GivenUp))).media_holder(NodeId(4)), None);
+    assert_eq!([1, 3, 4].map(|node| inherited.has_given_up_media(NodeId(node))), [false; 3]);
+    let given_up = settle(accept(&map, remove(3, MediaDisposition::GivenUp)));
+    assert_eq!([1, 3, 4].map(|node| given_up.has_given_up_media(NodeId(node))), [false, true, true]);
 }
 
 #[test]
@@ -149,19 +151,15 @@ fn repeating_a_change_changes_nothing_and_cancelling_it_restores_the_voters() {
 }
 
 #[test]
-fn a_repeated_removal_records_another_media_choice_until_the_node_is_removed() {
-    let heir = |node| remove(3, MediaDisposition::Heir(NodeId(node)));
-    let given_up = accept(&cluster_of(3), remove(3, MediaDisposition::GivenUp));
-    let refused = change::decide(&given_up, heir(1), &all_answer_but(&[1]));
-    assert_eq!(refused, Err(ChangeRefused::TargetSilent(NodeId(1))));
-    let inherited = accept(&given_up, heir(1));
-    for no_choice in [NO_FILES, MediaDisposition::Undecided] {
-        assert_eq!(accept(&inherited, remove(3, no_choice)), inherited);
-    }
-    let removed = settle(inherited);
-    assert_eq!(removed.media_holder(NodeId(3)), Some(NodeId(1)));
-    assert_eq!(accept(&removed, heir(1)), removed);
-    assert_eq!(change::decide(&removed, heir(2), &all_answer_but(&[])), Err(ChangeRefused::Removed(NodeId(3))));
+fn a_repeated_removal_can_give_up_the_media_files_until_the_node_is_removed() {
+    let (replicate, give_up) = (remove(3, MediaDisposition::Replicated), remove(3, MediaDisposition::GivenUp));
+    let waiting = accept(&cluster_of(3), replicate);
+    assert_eq!(accept(&waiting, remove(3, NO_FILES)), waiting);
+    let given_up = accept(&waiting, give_up);
+    assert_eq!((waiting.node_awaiting_media(), given_up.node_awaiting_media()), (Some(NodeId(3)), None));
+    assert_eq!(accept(&given_up, replicate), given_up);
+    let removed = settle(waiting);
+    assert_eq!(accept(&removed, give_up), removed);
 }
 
 #[test]
@@ -171,7 +169,6 @@ fn a_bad_change_is_refused_with_its_reason() {
     let (drained, removed, joining) = (settle(draining.clone()), settle(removing.clone()), join(&one, 100));
     let (well, without_3) = (all_answer_but(&[]), all_answer_but(&[3]));
     let full = ClusterHealth { full: BTreeSet::from([NodeId(3)]), ..well.clone() };
-    let heir = |node| MediaDisposition::Heir(NodeId(node));
     let cases = [
         (&three, drain(7), &well, "has no node 7"),
         (&removed, drain(3), &well, "node 3 has been removed"),
@@ -182,9 +179,6 @@ fn a_bad_change_is_refused_with_its_reason() {
         (&joining, remove(1, NO_FILES), &well, "the last node"),
         (&joining, drain(2), &well, "still joining"),
         (&one, drain(1), &well, "no other voter can take over"),
-        (&three, remove(2, MediaDisposition::Undecided), &well, "has media files"),
-        (&three, remove(2, heir(2)), &well, "its own media"),
-        (&drained, remove(2, heir(3)), &well, "because it is drained"),
         (&drained, replace(2, Some(3)), &well, "because it is drained"),
         (&three, replace(2, Some(3)), &full, "its disk is full"),
         (&three, replace(2, Some(3)), &without_3, "it does not answer"),

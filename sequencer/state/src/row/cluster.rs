@@ -87,14 +87,13 @@ pub struct RemovedNode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MediaDisposition {
-    /// The node has media files, and the operator has not decided what to do with them. The node's removal is therefore
-    /// refused.
-    Undecided,
+    /// The change ends only once the files have their copies on the nodes of their shards.
+    Replicated,
     /// The node has no media files.
     NoFiles,
-    /// The operator has copied the removed node's media files to the given node, which serves them from now on.
+    /// A release before 0.5.0 has had the files copied to the given node.
     Heir(NodeId),
-    /// The operator has accepted that the removed node's media files will be lost.
+    /// The operator has accepted the loss of the files that only this node has.
     GivenUp,
 }
 
@@ -158,7 +157,7 @@ layouts! {
 layouts! {
     MediaDisposition, unknown "a known choice of what happens to a node's media files";
     since FIFTH {
-        0 => MediaDisposition::Undecided;
+        0 => MediaDisposition::Replicated;
         1 => MediaDisposition::NoFiles;
         2 => MediaDisposition::Heir(heir);
         3 => MediaDisposition::GivenUp;
@@ -235,14 +234,22 @@ impl ClusterMap {
         self.plan.pending.len() + self.moving_shards().count()
     }
 
-    /// The node that serves the media files that were uploaded to `node`. That is `node` itself or, if it was removed,
-    /// the node to which its files were copied (its heir). `None` if the operator accepted the loss of the files.
-    pub fn media_holder(&self, node: NodeId) -> Option<NodeId> {
-        let heir_of = |node: &NodeId| match self.removed.iter().find(|removed| removed.node == *node)?.media {
-            MediaDisposition::Heir(heir) => Some(heir),
+    /// Whether the operator has accepted the loss of the media files that were uploaded to `node`.
+    pub fn has_given_up_media(&self, node: NodeId) -> bool {
+        let media_of = |node: NodeId| self.removed.iter().find(|removed| removed.node == node).map(|one| one.media);
+        let of_heir = |media: &MediaDisposition| match *media {
+            MediaDisposition::Heir(heir) => media_of(heir),
             _ => None,
         };
-        std::iter::successors(Some(node), heir_of).take(self.removed.len() + 1).find(|node| !self.is_removed(*node))
+        let mut chain = std::iter::successors(media_of(node), of_heir).take(self.removed.len());
+        chain.any(|media| media == MediaDisposition::GivenUp)
+    }
+
+    /// The node whose removal or replacement cannot end until the media files have their copies.
+    pub fn node_awaiting_media(&self) -> Option<NodeId> {
+        let NodeRemoval { node, media, .. } = self.removal?;
+        let waits = matches!(media, MediaDisposition::Replicated | MediaDisposition::Heir(_));
+        (waits && self.state_of(node) != Some(NodeState::Retiring)).then_some(node)
     }
 
     #[doc(hidden)]

@@ -53,12 +53,8 @@ pub struct DrainArgs {
 /// Arguments of `skein cluster remove`.
 #[derive(ClapArgs)]
 pub struct RemoveArgs {
-    /// The node that takes over the media files; if this node is down, copy them there first [default: the replacement,
-    /// or the node with the most free space]
-    #[arg(long, value_name = "NODE", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "cancel")]
-    media_heir: Option<u64>,
-    /// Accept the loss of the media files that this node stores
-    #[arg(long, conflicts_with_all = ["media_heir", "cancel"])]
+    /// Do not wait until the media files are copied, and accept the loss of those that only this node has
+    #[arg(long, conflicts_with = "cancel")]
     give_up_media: bool,
     #[command(flatten)]
     drain: DrainArgs,
@@ -106,11 +102,7 @@ impl RemoveArgs {
     }
 
     fn media(&self) -> NodeMedia {
-        match self.media_heir {
-            Some(heir) => NodeMedia::Heir(NodeId(heir)),
-            None if self.give_up_media => NodeMedia::GiveUp,
-            None => NodeMedia::RequireNone,
-        }
+        if self.give_up_media { NodeMedia::GiveUp } else { NodeMedia::Replicate }
     }
 }
 

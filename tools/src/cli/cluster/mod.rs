@@ -63,7 +63,7 @@ Examples:
   skein cluster remove 2 --dry-run --data-dir ./skein-data
   skein cluster remove 2 --wait --data-dir ./skein-data
 
-The node copies its media files to another node, deletes its replicas and exits, and its id is never used again. A
+Once its data is on the other nodes, the node deletes its replicas and exits, and its id is never used again. A
 node that is down can be removed if the others keep a quorum. The exit code is 3 if the change is refused.
 See docs/operations/membership.md.")]
     Remove(change::RemoveArgs),
@@ -72,7 +72,7 @@ See docs/operations/membership.md.")]
 Examples:
   skein cluster replace 2 --data-dir ./skein-data                  # then start the replacement with --join
   skein cluster replace 2 --with 4 --wait --data-dir ./skein-data  # node 4 has joined already
-  skein cluster replace 2 --give-up-media --data-dir ./skein-data  # node 2 has lost its disk
+  skein cluster replace 2 --data-dir ./skein-data                  # node 2 has lost its disk
 
 A replacement that has the certificate of the replaced node (without TLS: its address) keeps its id. The exit
 code is 3 if the change is refused. See docs/operations/membership.md.")]

@@ -118,9 +118,6 @@ pub fn run(args: &Args, printer: &mut Printer) -> Outcome {
     let mut rows: Vec<_> = args.nodes().map(node_row).collect();
     rows.push(row(GATEWAY, format!("{} on each standalone gateway, if any", args.config_dir_on_target_host(GATEWAY))));
     rows.push(row("ca", "a safe place that is not on any node; clients need only ca.pem".into()));
-    if args.hosts.len() > 1 && s3_secret.is_none() {
-        eprintln!("skein: note: each media file will be on one node's disk; replicated files need S3 (--s3-endpoint)");
-    }
     printer.list(&rows)
 }
 

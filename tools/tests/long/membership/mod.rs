@@ -26,12 +26,12 @@ fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
     let mut cluster = TestCluster::builder().gateway().start();
     cluster.wait_for_members(&[1, 2, 3]);
     cluster.env.sign_in("alice");
-    let [inherited, lost] = [2, 3].map(|node| upload(&mut cluster, node));
+    let files = [2, 3].map(|node| upload(&mut cluster, node));
     let load = Load::start(&cluster.env);
 
     drain_and_return_the_followed_node(&mut cluster);
     replace_node_1_although_its_replacement_is_killed(&mut cluster);
-    replace_node_2_with_a_media_heir(&mut cluster);
+    replace_node_2_with_a_node_that_has_joined(&mut cluster);
     cluster.join(6, 5);
     cluster.wait_for_members(&[3, 4, 5, 6]);
     remove_node_3_through_itself(&mut cluster);
@@ -40,10 +40,10 @@ fn clients_of_a_gateway_notice_nothing_while_all_original_nodes_are_replaced() {
     let texts = load.finish();
     for node in [4, 5, 6] {
         assert_eq!(stored_texts(&cluster.env, &cluster.machines[&node].clients), texts);
-        assert_eq!(download(&cluster, node, &inherited).done().stdout_text(), "uploaded to node 2");
+        for (media, text) in files.iter().zip(["uploaded to node 2", "uploaded to node 3"]) {
+            assert_eq!(download(&cluster, node, media).done().stdout_text(), text);
+        }
     }
-    let refused = download(&cluster, 5, &lost).ended_with(3);
-    assert!(refused.stderr_text().contains("removed together with its files"), "{refused}");
     // None of the nodes that node 4 found when it joined is left.
     cluster.kill(4);
     cluster.spawn(4, &[]);
@@ -64,7 +64,7 @@ fn drain_and_return_the_followed_node(cluster: &mut TestCluster) {
     let [clients, http] = free_addresses();
     Server::start(cluster.env.server_at(&clients, &http, &["--roles=gateway", "--core", &machine.gateways]));
     let other = node % 3 + 1;
-    cluster.assert_refused(&format!("replace {other} --with {node} --give-up-media"), "because it is drained");
+    cluster.assert_refused(&format!("replace {other} --with {node}"), "because it is drained");
     cluster.assert_refused(&format!("transfer --shard 0 --to {node}"), "is drained");
 
     cluster.kill(node);
@@ -78,11 +78,11 @@ fn drain_and_return_the_followed_node(cluster: &mut TestCluster) {
 }
 
 fn replace_node_1_although_its_replacement_is_killed(cluster: &mut TestCluster) {
-    cluster.assert_refused("replace 1 --media-heir 9", "no node 9");
+    cluster.assert_refused("replace 1 --with 9", "no node 9");
     cluster.run("drain 1 --wait");
     cluster.run("replace 1");
     assert_eq!(cluster.run("cancel 1 --wait")["state"], "active");
-    assert_eq!(cluster.run("replace 1 --give-up-media")["finished"], false);
+    assert_eq!(cluster.run("replace 1")["finished"], false);
     cluster.assert_refused("drain 2", "the replacement of node 1 is in progress");
     assert_eq!(cluster.run("status")["changes"][0]["stage"], "waiting for the replacement to join");
     cluster.join(4, 2);
@@ -94,19 +94,19 @@ fn replace_node_1_although_its_replacement_is_killed(cluster: &mut TestCluster) 
     cluster.assert_start_refused(1, &[], "node 1 was removed from its cluster");
 }
 
-fn replace_node_2_with_a_media_heir(cluster: &mut TestCluster) {
+fn replace_node_2_with_a_node_that_has_joined(cluster: &mut TestCluster) {
     cluster.join(5, 4);
     cluster.wait_for_members(&[2, 3, 4, 5]);
-    assert_eq!(cluster.run("replace 2 --with 5 --media-heir 4 --wait")["state"], "removed");
+    assert_eq!(cluster.run("replace 2 --with 5 --wait")["state"], "removed");
     assert_has_left(cluster, 2);
 }
 
 /// The command waits on the very node that it removes.
 fn remove_node_3_through_itself(cluster: &mut TestCluster) {
     let own = cluster.machine(3).clients;
-    assert_eq!(cluster.run(&format!("remove 3 --give-up-media --wait --server {own}"))["state"], "removed");
+    assert_eq!(cluster.run(&format!("remove 3 --wait --server {own}"))["state"], "removed");
     assert_has_left(cluster, 3);
-    cluster.assert_refused("remove 3 --media-heir 4", "node 3 has been removed");
+    cluster.assert_refused("drain 3", "node 3 has been removed");
 }
 
 fn assert_has_left(cluster: &mut TestCluster, node: u64) {
@@ -119,7 +119,7 @@ fn assert_replicas_are_deleted(cluster: &TestCluster, node: u64) {
     assert!(!cluster.data(node).join("journal").exists() && !cluster.data(node).join("segments").exists());
 }
 
-/// Uploads a file through a node, which therefore stores it. Returns the file's id.
+/// Uploads a file through a node. Returns the file's id.
 fn upload(cluster: &mut TestCluster, node: u64) -> String {
     let (file, server) = (cluster.env.path("upload.txt"), cluster.machine(node).clients);
     std::fs::write(&file, format!("uploaded to node {node}")).unwrap();
@@ -185,7 +185,7 @@ fn postpone_a_new_disk_until_the_node_is_replaced(cluster: &mut TestCluster) {
     std::fs::remove_dir_all(cluster.data(1)).unwrap();
     cluster.join(1, 2);
     cluster.running[&1].wait_for_line("skein cluster replace 1");
-    assert_eq!(cluster.run("replace 1 --give-up-media --wait")["state"], "active");
+    assert_eq!(cluster.run("replace 1 --wait")["state"], "active");
     cluster.wait_for_members(&[1, 2, 3]);
 }
 
@@ -196,8 +196,7 @@ fn remove_node_3_while_it_is_down(cluster: &mut TestCluster) {
         answer.stderr_text().contains("no answer from 3")
     });
     cluster.assert_refused("remove 2", "no answer from 3");
-    cluster.assert_refused("remove 3", "--give-up-media");
-    assert_eq!(cluster.run("remove 3 --give-up-media --wait")["state"], "removed");
+    assert_eq!(cluster.run("remove 3 --wait")["state"], "removed");
     cluster.assert_start_refused(3, &[], "node 3 was removed from its cluster");
     assert_eq!(cluster.states(), "1 active, 2 active");
     assert_replicas_are_deleted(cluster, 3);

@@ -25,12 +25,9 @@ pub enum NodeAction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NodeMedia {
-    /// Requires that no media file is left behind. A running node copies its files to a node that the cluster chooses.
-    /// The removal of a node that is down is refused if it may have any.
-    RequireNone,
-    /// The node with this id takes over the media files. If the departing node is down, copy them there first.
-    Heir(NodeId),
-    /// No other node takes over the node's media files, so they are lost.
+    /// The change ends only once the media files have their copies on the other nodes.
+    Replicate,
+    /// The change does not wait, so the media files that have no other copy are lost.
     GiveUp,
 }
 
@@ -81,18 +78,6 @@ impl From<proto::NodeChange> for NodeChange {
     }
 }
 
-impl NodeMedia {
-    /// Returns the values for the request fields `media_heir` (the node that takes over the media files) and
-    /// `give_up_media`.
-    fn fields(self) -> (u64, bool) {
-        match self {
-            NodeMedia::RequireNone => (0, false),
-            NodeMedia::Heir(heir) => (heir.0, false),
-            NodeMedia::GiveUp => (0, true),
-        }
-    }
-}
-
 impl Connection {
     /// Starts a membership change for a node, without waiting for it to finish. With `dry_run`, only checks that it
     /// would be accepted.
@@ -101,13 +86,12 @@ impl Connection {
         let change: proto::NodeChange = match action {
             NodeAction::Drain => self.call(Operation::DrainNode, &proto::DrainNode { node, dry_run }).await?,
             NodeAction::Remove(media) => {
-                let (media_heir, give_up_media) = media.fields();
-                self.call(Operation::RemoveNode, &proto::RemoveNode { node, dry_run, media_heir, give_up_media })
-                    .await?
+                let give_up_media = media == NodeMedia::GiveUp;
+                self.call(Operation::RemoveNode, &proto::RemoveNode { node, dry_run, give_up_media }).await?
             }
             NodeAction::Replace(with, media) => {
-                let ((media_heir, give_up_media), replacement) = (media.fields(), with.map_or(0, |with| with.0));
-                let body = proto::ReplaceNode { node, dry_run, media_heir, give_up_media, replacement };
+                let (give_up_media, replacement) = (media == NodeMedia::GiveUp, with.map_or(0, |with| with.0));
+                let body = proto::ReplaceNode { node, dry_run, give_up_media, replacement };
                 self.call(Operation::ReplaceNode, &body).await?
             }
             NodeAction::Cancel => {

@@ -6,7 +6,6 @@ use bytes::Bytes;
 use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::{MediaId, NodeId};
-use sequencer::Sequencer;
 
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
@@ -48,17 +47,14 @@ fn files_of(core: &LocalCore) -> Result<&Arc<Files>, RequestError> {
     core.files.as_ref().ok_or_else(|| RequestError::new(Code::NotAllowed, "media storage is disabled on this server"))
 }
 
-/// Tells the operator of a cluster if some media files have only one copy.
-pub(crate) fn replication_notice(sequencer: &Sequencer) -> Option<String> {
-    let nodes = sequencer.nodes();
-    let stores: Vec<_> = nodes.iter().filter_map(|one| NodeMetadata::media_store_of(one.node, sequencer)).collect();
-    let notice = if nodes.len() > 1 && stores.contains(&StoreKind::Directory) {
-        "media files are not replicated: each is on one node's disk. For replicated files, set media.store = \"s3\" on \
-         every node and run `skein cluster move-media`"
-    } else if stores.contains(&StoreKind::Mixed) {
-        "some media files are still on one node's disk only: run `skein cluster move-media` to move them to S3"
-    } else {
-        return None;
-    };
-    Some(notice.to_owned())
+/// Tells the operator of a cluster if some media files lack copies.
+pub(crate) fn replication_notice(core: &LocalCore) -> Option<String> {
+    let (sequencer, nodes) = (core.sequencer(), core.sequencer().nodes());
+    if nodes.iter().any(|one| NodeMetadata::media_store_of(one.node, sequencer) == Some(StoreKind::Mixed)) {
+        return Some(
+            "some media files are still on the nodes' disks: run `skein cluster move-media` to move them to S3".into(),
+        );
+    }
+    let short = core.files.as_ref()?.short_files();
+    (short > 0).then(|| format!("at least {short} media files lack a copy on a running node, which is fetching them"))
 }

@@ -14,10 +14,11 @@ use sequencer::cluster::{
 };
 use sequencer::{Level, Sequencer};
 
-use super::{media_handover, media_heir};
 use crate::backend::Caller;
 use crate::backend::handlers::Answer;
 use crate::backend::local::LocalCore;
+use crate::backend::local::about::NodeMetadata;
+use crate::media::StoreKind;
 use crate::wire::body::{encode, parse};
 use crate::wire::proto;
 
@@ -32,49 +33,36 @@ pub(crate) async fn drain(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 }
 
 pub(crate) async fn remove(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let proto::RemoveNode { node, dry_run, media_heir, give_up_media } = parse(body)?;
-    let node = NodeId(node);
-    let (media, hands_over) = plan_media(core, node, optional_node(media_heir), give_up_media, None).await?;
-    start_removal(core, Change::Remove { node, media }, media, hands_over, dry_run).await
+    let proto::RemoveNode { node, dry_run, give_up_media } = parse(body)?;
+    let media = media_disposition(core, give_up_media)?;
+    start(core, Change::Remove { node: NodeId(node), media }, dry_run).await
 }
 
 pub(crate) async fn replace(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let proto::ReplaceNode { node, dry_run, media_heir, give_up_media, replacement } = parse(body)?;
-    let (node, with) = (NodeId(node), optional_node(replacement));
-    let (media, hands_over) = plan_media(core, node, optional_node(media_heir), give_up_media, with).await?;
-    if !hands_over {
-        media_heir::require_no_more_uploads(core, node, with, media).await?;
-    }
-    start_removal(core, Change::Replace { node, with, media }, media, hands_over, dry_run).await
+    let proto::ReplaceNode { node, dry_run, give_up_media, replacement } = parse(body)?;
+    let media = media_disposition(core, give_up_media)?;
+    start(core, Change::Replace { node: NodeId(node), with: optional_node(replacement), media }, dry_run).await
 }
 
-/// Decides what becomes of a node's media files, and whether the node copies them by itself.
-async fn plan_media(
-    core: &LocalCore,
-    node: NodeId,
-    named: Option<NodeId>,
-    give_up: bool,
-    replacement: Option<NodeId>,
-) -> Result<(MediaDisposition, bool), RequestError> {
-    if !give_up && let Some(heir) = media_handover::choose_heir(core, node, named, replacement).await {
-        return Ok((MediaDisposition::Heir(heir), true));
+/// Decides whether a removal or replacement waits until the media files have their copies.
+fn media_disposition(core: &LocalCore, give_up: bool) -> Result<MediaDisposition, RequestError> {
+    let sequencer = core.sequencer();
+    let older = sequencer.nodes().into_iter().find(|one| NodeMetadata::has_unreplicated_media(one.node, sequencer));
+    let uses_s3 = |node| NodeMetadata::media_store_of(node, sequencer) == Some(StoreKind::S3);
+    match older.map(|one| one.node) {
+        _ if give_up => Ok(MediaDisposition::GivenUp),
+        _ if core.files.is_none() || sequencer.nodes().iter().all(|one| uses_s3(one.node)) => {
+            Ok(MediaDisposition::NoFiles)
+        }
+        None => Ok(MediaDisposition::Replicated),
+        Some(node) => Err(RequestError::new(
+            Code::NotAllowed,
+            format!(
+                "node {node} runs a release that does not replicate media files: upgrade it first, or accept the loss \
+                 of files with --give-up-media"
+            ),
+        )),
     }
-    Ok((media_heir::disposition(core, node, named, give_up).await?, false))
-}
-
-async fn start_removal(
-    core: &LocalCore,
-    change: Change,
-    media: MediaDisposition,
-    hands_over: bool,
-    dry_run: bool,
-) -> Answer {
-    if let (MediaDisposition::Heir(heir), false) = (media, dry_run) {
-        // A refused change must leave nothing behind.
-        core.sequencer().change_cluster(change, true).await.map_err(refusal)?;
-        media_handover::record(core, change.node(), heir, hands_over).await?;
-    }
-    start(core, change, dry_run).await
 }
 
 pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
@@ -120,9 +108,10 @@ async fn start(core: &LocalCore, change: Change, dry_run: bool) -> Answer {
 
 fn encode_progress(core: &LocalCore, progress: &ChangeProgress, map: Option<&ClusterMap>) -> proto::NodeChange {
     let record = map.and_then(|map| map.node(progress.node)).filter(|_| progress.stage != ChangeStage::Removed);
-    let files = map.filter(|_| !progress.is_done()).and_then(|map| media_handover::obstacle(core, map, progress.node));
-    let has_only_files_left =
-        files.is_some() && progress.stage == ChangeStage::ChangingMembers && progress.shards_done == progress.shards;
+    let awaits_files = map.and_then(ClusterMap::node_awaiting_media) == Some(progress.node);
+    let is_last_stage = progress.stage == ChangeStage::ChangingMembers && progress.shards_done == progress.shards;
+    let files = core.files.as_ref().filter(|_| awaits_files && is_last_stage).and_then(|files| files.copy_obstacle());
+    let has_only_files_left = files.is_some();
     let obstacles: Vec<String> = progress.obstacle.iter().cloned().chain(files).collect();
     proto::NodeChange {
         node: progress.node.0,
@@ -153,14 +142,6 @@ pub(super) fn refusal(why: ChangeRefused) -> RequestError {
         ChangeRefused::UnknownNode(_) | ChangeRefused::UnknownShard(_) | ChangeRefused::BadReplicaCount(_) => {
             RequestError::new(Code::BadField, why.to_string())
         }
-        ChangeRefused::MediaUndecided(node) => RequestError::new(
-            Code::NotAllowed,
-            format!(
-                "node {node} may store media files, and can hand them over only while it and another node are in reach \
-                 and all nodes run this release: start it, or copy the files to another node and name that with \
-                 --media-heir, or accept their loss with --give-up-media"
-            ),
-        ),
         _ => RequestError::new(Code::NotAllowed, why.to_string()),
     }
 }

@@ -6,8 +6,6 @@ mod disk_space;
 pub(crate) mod export;
 pub(crate) mod leadership;
 pub(crate) mod media;
-mod media_handover;
-pub(crate) mod media_heir;
 pub(crate) mod membership;
 pub(crate) mod placement;
 pub(crate) mod replica_queries;

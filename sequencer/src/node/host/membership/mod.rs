@@ -102,6 +102,8 @@ pub(crate) struct Membership {
     metadata: Mutex<VersionedMetadata>,
     assignments: Mutex<assignment::Assignments>,
     clients: OnceLock<Box<ClientCount>>,
+    /// See [`Sequencer::confirm_media_copies`].
+    media_copied_for: Mutex<Option<Arc<ClusterMap>>>,
     load_meters: parking_lot::Mutex<load::LoadMeters>,
 }
 
@@ -124,6 +126,7 @@ impl Membership {
             metadata: Mutex::default(),
             assignments: Mutex::default(),
             clients: OnceLock::new(),
+            media_copied_for: Mutex::default(),
             load_meters: parking_lot::Mutex::default(),
         });
         membership.answer_load_requests();

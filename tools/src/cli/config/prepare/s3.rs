@@ -16,7 +16,7 @@ const SECRET_VARIABLE: &str = "AWS_SECRET_ACCESS_KEY";
 
 #[derive(ClapArgs)]
 pub(super) struct S3Args {
-    /// URL at which the nodes reach an S3-compatible store for media files. Without one, files are not replicated
+    /// URL at which the nodes reach an S3-compatible store for media files. Without one, the nodes keep the files
     #[arg(long, value_name = "URL", value_parser = parse_endpoint, requires_all = ["s3_bucket", "s3_key_id"])]
     s3_endpoint: Option<String>,
     /// Name of an existing bucket
@@ -56,7 +56,7 @@ impl S3Args {
     /// The end of a node's `[media]` section. `secret_file` is a TOML string.
     pub(super) fn node_settings(&self, secret_file: &str) -> String {
         if self.s3_endpoint.is_none() {
-            return "# Each file is on one node's disk. Replicated files need store = \"s3\".\n".into();
+            return String::new();
         }
         let (relay, access) = (!self.s3_direct, settings([("region", &self.s3_region), ("key_id", &self.s3_key_id)]));
         format!("store = \"s3\"\nrelay_s3 = {relay}\n{}{access}secret_key_file = {secret_file}\n", self.location())

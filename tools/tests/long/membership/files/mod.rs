@@ -1,7 +1,9 @@
-//! Media files in a cluster: transfers through any process, and the files of a node that is down or leaves.
+//! Media files in a cluster: transfers through any process, and the copies that outlast nodes and disks.
 
 mod client;
 mod s3;
+
+use std::fs::{read, remove_dir_all, remove_file, write};
 
 use skein_test_support::wait_for_blocking;
 
@@ -22,6 +24,7 @@ impl Scene {
         cluster.wait_for_members(&[1, 2, 3]);
         let scene = Scene { token: cluster.env.mint("alice"), cluster };
         let files = [1, 2, 3].map(|node| File::upload(scene.http(node), &scene.token));
+        scene.wait_for_copies(&files, &[1, 2, 3]);
         scene.wait_until_readable(&files);
         (scene, files)
     }
@@ -44,6 +47,18 @@ impl Scene {
 
     fn wait_until_readable<'a>(&self, files: impl IntoIterator<Item = &'a File>) {
         files.into_iter().for_each(|file| wait_for_blocking("a file to be readable", || self.is_readable(file)));
+    }
+
+    /// The running nodes that have an intact copy.
+    fn holders(&self, file: &File) -> Vec<u64> {
+        let is_intact = |node: &u64| read(file.path_in(&self.cluster.data(*node))).is_ok_and(|it| it == file.content);
+        let mut nodes = Vec::from_iter(self.cluster.running.keys().copied().filter(is_intact));
+        nodes.sort_unstable();
+        nodes
+    }
+
+    fn wait_for_copies<'a>(&self, files: impl IntoIterator<Item = &'a File>, nodes: &[u64]) {
+        files.into_iter().for_each(|file| wait_for_blocking("a file's copies", || self.holders(file) == nodes));
     }
 
     fn wait_for_obstacle(&self, words: &str) {
@@ -79,12 +94,12 @@ impl Scene {
 #[test]
 fn every_node_and_gateway_takes_and_serves_every_file() {
     let (mut scene, _) = Scene::start();
-    assert!(scene.cluster.run("status")["notices"][0].as_str().unwrap().contains("not replicated"));
     let file = scene.upload_in_parts();
+    assert!(scene.holders(&file).len() >= 2);
     let (address, path) = file.download_url(scene.http(3)).unwrap();
     assert_eq!(address, scene.http(3));
     scene.assert_served_everywhere(&file, &path);
-    assert_eq!([1, 2, 3].map(|node| file.path_in(&scene.cluster.data(node)).exists()), [false, true, false]);
+    scene.wait_for_copies([&file], &[1, 2, 3]);
 
     let mut other = File::create(scene.http(2), &scene.token);
     other.content[0] ^= 1;
@@ -92,63 +107,95 @@ fn every_node_and_gateway_takes_and_serves_every_file() {
     other.content[0] ^= 1;
     other.put_part(scene.http(1), 400_000);
     scene.cluster.kill(2);
-    let refused = request(scene.http(1), &format!("GET {path}"), "");
-    assert!(refused.status == 503 && refused.head.contains("retry-after"), "{}", refused.head);
+    assert_eq!(request(scene.http(1), &format!("GET {path}"), "").body, file.content);
     wait_for_blocking("the upload to start again elsewhere", || other.offset(scene.http(3)) == Some(0));
     wait_for_blocking("the upload to succeed", || other.put(scene.gateway(), 0) == 201);
 
     let backups = scene.cluster.env.path("backups");
     let saved = scene.cluster.env.save(&backups);
-    assert!(saved["media_files"] == 3 && saved["missing_media_files"] == 2, "{saved}");
+    assert!(saved["media_files"] == 5 && saved["missing_media_files"] == 0, "{saved}");
     scene.cluster.spawn(2, &["--set=media.sweep_every=1s"]);
     scene.cluster.wait_until_ready(2);
-    scene.wait_until_readable([&file, &other]);
-    let saved = scene.cluster.env.save(&backups);
-    assert!(saved["new_media_files"] == 2 && saved["missing_media_files"] == 0, "{saved}");
+    scene.wait_for_copies([&other], &[1, 2, 3]);
     let incoming = scene.cluster.data(2).join("media/incoming");
     wait_for_blocking("the abandoned part to be deleted", || incoming.read_dir().unwrap().count() == 0);
 }
 
 #[test]
-fn a_node_leaves_only_after_its_heir_has_its_files() {
-    let (mut scene, files) = Scene::start();
-    let late = File::create(scene.http(3), &scene.token);
-    let stored = files[2].path_in(&scene.cluster.data(3));
-    std::fs::write(&stored, vec![0; SIZE]).unwrap();
-    scene.cluster.run("remove 3");
-    scene.wait_for_obstacle("does not match its hash");
-    wait_for_blocking("an upload through the node that leaves", || late.put(scene.http(3), 0) == 201);
-    assert!(!late.path_in(&scene.cluster.data(3)).exists());
+fn an_upload_needs_a_majority_of_the_disks() {
+    let (mut scene, _) = Scene::start();
+    for node in [2, 3] {
+        scene.cluster.kill(node);
+        scene.cluster.spawn(node, &["--set=media.keep_free=1000000GiB"]);
+        scene.cluster.wait_until_ready(node);
+    }
+    scene.cluster.wait_for_members(&[1, 2, 3]);
+    let file = File::create(scene.http(1), &scene.token);
+    wait_for_blocking("the upload to be refused for lack of space", || {
+        let status = file.put(scene.http(1), 0);
+        assert_ne!(status, 201);
+        status == fanout::Code::NoSpace.http_status()
+    });
+    assert!(file.offset(scene.http(1)).is_none() && file.download_url(scene.http(1)).is_none());
 
     scene.cluster.kill(3);
-    scene.wait_for_obstacle("start node 3");
-    // Neither repeating the command nor naming another heir ends the wait.
-    for repeated in ["remove 3", "remove 3 --media-heir 1", "remove 3 --media-heir 2"] {
-        assert_eq!(scene.cluster.run(repeated)["finished"], false);
-    }
-    std::fs::write(&stored, &files[2].content).unwrap();
     scene.cluster.spawn(3, &[]);
+    scene.cluster.wait_until_ready(3);
+    wait_for_blocking("the upload to be completed", || file.offset(scene.http(1)) == Some(SIZE));
+    assert_eq!(scene.holders(&file), [1, 3]);
+}
+
+#[test]
+fn a_node_leaves_only_after_the_others_have_its_files() {
+    let (mut scene, files) = Scene::start();
+    let late = File::create(scene.http(3), &scene.token);
+    // Only node 3 has the file, as after an upgrade, and its copy is corrupt.
+    let stored = [1, 2, 3].map(|node| files[2].path_in(&scene.cluster.data(node)));
+    write(&stored[2], vec![0; SIZE]).unwrap();
+    stored[..2].iter().for_each(|path| remove_file(path).unwrap());
+    scene.cluster.run("remove 3");
+    scene.wait_for_obstacle("does not match the declared hash");
+    wait_for_blocking("an upload through the node that leaves", || late.put(scene.http(3), 0) == 201);
+    assert_eq!(scene.holders(&late), [1, 2]);
+    assert_eq!(scene.cluster.run("remove 3")["finished"], false);
+
+    write(&stored[2], &files[2].content).unwrap();
     assert_eq!(scene.cluster.run("remove 3 --wait")["state"], "removed");
     super::assert_has_left(&mut scene.cluster, 3);
-    assert!(files[2].path_in(&scene.cluster.data(2)).exists());
+    assert_eq!(scene.holders(&files[2]), [1, 2]);
     scene.wait_until_readable(files.iter().chain([&late]));
 }
 
 #[test]
-fn files_survive_a_new_disk_and_an_heir_by_hand() {
+fn a_new_disk_gets_the_files_and_a_scrub_repairs_them() {
     let (mut scene, files) = Scene::start();
-    scene.cluster.run("replace 2 --media-heir 3");
-    wait_for_blocking("the copy", || files[1].path_in(&scene.cluster.data(3)).exists());
     scene.cluster.kill(2);
-    std::fs::remove_dir_all(scene.cluster.data(2)).unwrap();
+    remove_dir_all(scene.cluster.data(2)).unwrap();
+    scene.cluster.run("replace 2");
     scene.cluster.join(2, 1);
     scene.cluster.wait_until_ready(2);
     scene.cluster.wait_for_members(&[1, 2, 3]);
-    scene.wait_until_readable(&files);
+    assert!(files.iter().all(|file| scene.holders(file) == [1, 2, 3]));
 
-    scene.cluster.kill(3);
-    let (from, to) = (scene.cluster.data(3).join("media/kept"), scene.cluster.data(1).join("media"));
-    assert!(std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
-    assert_eq!(scene.cluster.run("remove 3 --media-heir 1 --wait")["state"], "removed");
+    write(files[0].path_in(&scene.cluster.data(1)), b"rot").unwrap();
+    remove_file(files[1].path_in(&scene.cluster.data(3))).unwrap();
+    let scrubbed = scene.cluster.command("scrub --wait").done().json();
+    assert_eq!(Vec::from_iter(scrubbed.iter().map(|node| node["corrupt_files"].as_u64().unwrap())), [1, 0, 0]);
+    assert_eq!(scene.holders(&files[0]), [1, 2, 3]);
+    scene.wait_for_copies(&files, &[1, 2, 3]);
+}
+
+#[test]
+fn files_follow_their_shard_and_leave_every_disk_with_an_erasure() {
+    let (scene, files) = Scene::start();
+    scene.cluster.run("set-replicas 1 --wait");
+    wait_for_blocking("the spare copies to be dropped", || files.iter().all(|file| scene.holders(file).len() == 1));
     scene.wait_until_readable(&files);
+    scene.cluster.run("set-replicas 3 --wait");
+    scene.wait_for_copies(&files, &[1, 2, 3]);
+
+    let (_, path) = files[0].download_url(scene.http(1)).unwrap();
+    assert_eq!(scene.cluster.env.admin(&["user", "erase", "alice"])[0]["done"], true);
+    assert!(files.iter().all(|file| scene.holders(file).is_empty()));
+    assert!(scene.addresses().all(|at| request(at, &format!("GET {path}"), "").status == 404));
 }

@@ -1,0 +1,88 @@
+//! Deletes the files of an erased user.
+//!
+//! Invariants:
+//!
+//! - A file that the user uploaded before the erasure is deleted, unless something that the erasure spares refers to
+//!   it, such as another user's forward.
+//! - A file counts as spared only after the other shards have finished the erasure. Until then, one of them may still
+//!   show it as a group's avatar.
+
+use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
+use sequencer::state::{Erasure, MediaRow, ReportedContent, StateView};
+
+use super::{Media, stored_media_row};
+use crate::all_shards::on_all_shards;
+use crate::{Code, RequestError};
+
+/// The number of media rows that are listed at a time.
+const BATCH_ROWS: usize = 256;
+
+impl Media {
+    /// Deletes the user's files from every node. Their shard must have sealed the erasure. Returns false if the call
+    /// must be repeated, because other shards are still erasing.
+    pub async fn erase_files(&self, erasure: Erasure) -> Result<bool, RequestError> {
+        // This is read first, because a reference that is found before the other shards are done may still go.
+        let are_others_done = self.have_other_shards_erased(erasure.user).await;
+        let home = ConversationId::system(erasure.user).bucket();
+        let (mut next, mut has_spared) = (Some(MediaId(MediaId::new(home, 1).0 - 1)), false);
+        while let Some(after) = next {
+            let shard = self.core.home_shard_of(erasure.user).handle();
+            let (listed, last) = shard.sealed_media(after, BATCH_ROWS).await?;
+            for media in listed.into_iter().filter(|media| media.home() == home) {
+                has_spared |= self.erase_file(media, erasure).await?;
+            }
+            next = last.filter(|last| last.home() == home);
+        }
+        Ok(!has_spared || are_others_done?)
+    }
+
+    /// Returns whether the erasure covers the file, but a reference keeps it.
+    async fn erase_file(&self, media: MediaId, erasure: Erasure) -> Result<bool, RequestError> {
+        let shard = self.core.sequencer.owner_of_media(media);
+        let (row, now) = shard.look(|state| (state.media(media).cloned(), state.confirmed_time())).await?;
+        // A deleted file's row no longer names its owner, although a node that was down may still have a copy.
+        let Some(row) = row.filter(|row| [erasure.user, UserId(0)].contains(&row.owner)) else { return Ok(false) };
+        if row.is_there() && row.idle_since > erasure.asked {
+            return Ok(false);
+        }
+        if row.is_there() && self.release_unless_spared(media, row, now, erasure).await? {
+            return Ok(true);
+        }
+        self.remove_everywhere(media).await.map(|()| false)
+    }
+
+    /// Returns whether the file still has a reference.
+    async fn release_unless_spared(
+        &self,
+        media: MediaId,
+        row: MediaRow,
+        now: TimeMs,
+        erasure: Erasure,
+    ) -> Result<bool, RequestError> {
+        let mut row = Some(row);
+        // One release moves a limited number of pages back to the row.
+        while let Some(before) = row {
+            let pages = before.pages;
+            let release = async {
+                let Some(step) = self.plan_release(media, before, now, Some(erasure)).await? else { return Ok(()) };
+                self.execute_media_command(step).await
+            };
+            release.await.or_else(|fault| if fault.code == Code::NoSuchMedia { Ok(()) } else { Err(fault) })?;
+            row = stored_media_row(&self.core, media).await?;
+            if row.as_ref().is_some_and(|row| row.pages >= pages) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    async fn have_other_shards_erased(&self, user: UserId) -> Result<bool, RequestError> {
+        let (home, authors) = (self.core.home_shard_of(user).id(), [user, ReportedContent::held_author(user)]);
+        let is_erasing =
+            move |state: &StateView<'_>| state.erasures().list().iter().any(|it| authors.contains(&it.user));
+        let pending = on_all_shards(&self.core.sequencer, |shard| async move {
+            Ok::<_, RequestError>(shard.id() != home && shard.read_linearizable(is_erasing).await?)
+        });
+        Ok(!pending.await?.contains(&true))
+    }
+}

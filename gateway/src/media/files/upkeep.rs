@@ -1,0 +1,105 @@
+//! The files' part in scrubs and erasures.
+//!
+//! Invariant: a corrupt file is replaced only by a verified copy, and is never just deleted.
+
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+
+use fanout::RequestError;
+use fanout::media_store::MediaStore;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt, stream};
+use logstore::id::MediaId;
+use sequencer::state::{Erasure, MediaRow};
+use sequencer::{MediaFiles, ScrubbedFile};
+
+use super::Files;
+use super::scan::Scan;
+use crate::media::call::unavailable;
+use crate::media::node_store::bucket_error;
+
+struct Upkeep(Weak<Files>);
+
+/// A scrub in progress.
+#[derive(Default)]
+struct Scrub {
+    scan: Scan,
+    unrepaired: u64,
+}
+
+impl MediaFiles for Upkeep {
+    fn erase(&self, erasure: Erasure) -> BoxFuture<'static, bool> {
+        let service = self.0.upgrade().map(|files| files.service.clone());
+        let erasing = async move {
+            let Some(service) = service else { return false };
+            service.erase_files(erasure).await.unwrap_or_else(|fault| {
+                tracing::info!(%fault, user = erasure.user.0, "cannot delete an erased user's media files; will retry");
+                false
+            })
+        };
+        erasing.boxed()
+    }
+
+    fn scrub(&self) -> BoxStream<'static, ScrubbedFile> {
+        let next = |(files, mut scrub): (Weak<Files>, Scrub)| async move {
+            let scrubbed = files.upgrade()?.scrub_next(&mut scrub).await?;
+            Some((scrubbed, (files, scrub)))
+        };
+        stream::unfold((self.0.clone(), Scrub::default()), next).boxed()
+    }
+}
+
+impl Files {
+    /// The interface through which the sequencer's scrubs and erasures reach the files.
+    pub(crate) fn upkeep(self: &Arc<Self>) -> Box<dyn MediaFiles> {
+        Box::new(Upkeep(Arc::downgrade(self)))
+    }
+
+    /// Tells the operator about the files that the latest scrub could not repair.
+    pub(crate) fn corruption_warning(&self) -> Option<String> {
+        let count = self.unrepaired.load(Ordering::Relaxed);
+        (count > 0)
+            .then(|| format!("{count} media files are corrupt, and no node had an intact copy; the log names them"))
+    }
+
+    /// Verifies this node's copy, if it has one, and replaces a corrupt one. Returns whether it was corrupt.
+    pub(super) async fn verify_or_repair(&self, media: MediaId, row: &MediaRow) -> Result<bool, RequestError> {
+        let Err(corruption) = self.require_intact(media, row).await else { return Ok(false) };
+        self.fetch(media, row, &self.store.nodes.running_others()).await.map_err(|_| corruption)?;
+        tracing::warn!(%media, "replaced a corrupt media file with another node's copy");
+        Ok(true)
+    }
+
+    pub(super) async fn delete_here(&self, media: MediaId) -> Result<(), RequestError> {
+        let row =
+            self.sequencer()?.owner_of_media(media).read_linearizable(|state| state.media(media).cloned()).await?;
+        match row {
+            Some(row) if row.is_leaving => self.store.remove(media).await.map_err(bucket_error),
+            Some(row) if !row.is_there() => self.on_disk(move |directory| directory.remove(media)).await,
+            _ => Err(unavailable("the file is not marked for deletion")),
+        }
+    }
+
+    async fn scrub_next(&self, scrub: &mut Scrub) -> Option<ScrubbedFile> {
+        let (media, row) = match self.next_file(&mut scrub.scan).await {
+            Ok(Some(file)) => file,
+            Ok(None) => {
+                self.unrepaired.store(scrub.unrepaired, Ordering::Relaxed);
+                // A file that has vanished from the disk shows only in a comparison.
+                self.catch_up.request();
+                return None;
+            }
+            Err(fault) => {
+                tracing::warn!(%fault, "cannot finish the scrub of the media files");
+                return None;
+            }
+        };
+        let was_corrupt = self.verify_or_repair(media, &row).await.unwrap_or_else(|fault| {
+            tracing::error!(%fault, "cannot repair a corrupt media file");
+            scrub.unrepaired += 1;
+            true
+        });
+        Some(ScrubbedFile { bytes: row.about.size, was_corrupt })
+    }
+}

@@ -1,0 +1,35 @@
+//! The media files' part in a node's erasures and scrubs. The files themselves belong to the layers above.
+
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+
+use crate::node::Sequencer;
+use crate::state::Erasure;
+
+/// A node's media files.
+pub trait MediaFiles: Send + Sync {
+    /// Deletes an erased user's files from every node, and returns whether none is left. It is called at the leader of
+    /// the user's shard, once that shard's replicas are clean, until it succeeds.
+    fn erase(&self, erasure: Erasure) -> BoxFuture<'static, bool>;
+
+    /// Verifies this node's files, one for each item, and repairs the corrupt ones.
+    fn scrub(&self) -> BoxStream<'static, ScrubbedFile>;
+}
+
+/// A media file that a scrub has verified.
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubbedFile {
+    /// The file's size.
+    pub bytes: u64,
+    /// Whether the file was corrupt, even if it is repaired now.
+    pub was_corrupt: bool,
+}
+
+impl Sequencer {
+    /// Includes the media files in erasures and scrubs. Only the first call has an effect.
+    pub fn attach_media(&self, files: Box<dyn MediaFiles>) {
+        if let Some(maintenance) = self.maintenance() {
+            let _ = maintenance.media.set(files);
+        }
+    }
+}
