@@ -39,7 +39,9 @@ fn search_streams_a_webhook_and_saves_are_right_during_a_split_and_a_kill() {
     assert!(output.status.success(), "{}{}", String::from_utf8_lossy(&output.stdout), stderr_of(&output));
     let report: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert!(
-        ["search", "streams", "webhook", "saves"].iter().all(|one| report["feature_checks"][one].as_u64() > Some(0))
+        ["files", "search", "streams", "webhook", "saves"]
+            .iter()
+            .all(|one| report["feature_checks"][one].as_u64() > Some(0))
     );
 }
 

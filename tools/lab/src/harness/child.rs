@@ -221,9 +221,20 @@ const HTTP_RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
 /// Sends a GET request to a node's HTTP port.
 pub fn get(http: SocketAddr, path: &str) -> anyhow::Result<HttpResponse> {
+    exchange(http, &format!("GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n"))
+}
+
+/// Sends a PUT request with a plain text to a node's HTTP port.
+pub fn put(http: SocketAddr, path: &str, text: &str) -> anyhow::Result<HttpResponse> {
+    let headers = format!("Connection: close\r\nContent-Type: text/plain\r\nContent-Length: {}", text.len());
+    exchange(http, &format!("PUT {path} HTTP/1.1\r\nHost: {http}\r\n{headers}\r\n\r\n{text}"))
+}
+
+fn exchange(http: SocketAddr, request: &str) -> anyhow::Result<HttpResponse> {
     let mut stream = TcpStream::connect_timeout(&http, Duration::from_secs(2))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {http}\r\nConnection: close\r\n\r\n")?;
+    stream.set_write_timeout(Some(Duration::from_secs(5)))?;
+    stream.write_all(request.as_bytes())?;
     let mut answer = String::new();
     stream.take(HTTP_RESPONSE_BYTES_MAX).read_to_string(&mut answer)?;
     let (head, body) = answer.split_once("\r\n\r\n").context("the node's reply is not a complete HTTP response")?;

@@ -151,6 +151,16 @@ impl Cluster {
         self.listen().into_iter().chain(self.gateways.iter().map(Gateway::listen)).collect()
     }
 
+    /// Returns the HTTP port of each node position and standalone gateway.
+    pub fn http_ports(&self) -> Vec<(Location, SocketAddr)> {
+        self.nodes.iter().map(Node::http).chain(self.gateways.iter().map(Gateway::http)).collect()
+    }
+
+    /// Whether any node runs another binary than the current executable.
+    pub fn has_other_binary(&self) -> bool {
+        self.nodes.iter().any(|node| node.binary.is_some())
+    }
+
     /// Returns a location in each network in which a node may run.
     pub fn networks(&self) -> Vec<Location> {
         let nodes = self.nodes.iter().chain(&self.added).chain(self.turnover.iter().map(|turnover| &turnover.spare));

@@ -1,6 +1,6 @@
 //! Checker findings: which guarantee was violated, and how.
 
-use logstore::id::{ClientMsgId, ConversationId, SeqId, UserId};
+use logstore::id::{ClientMsgId, ConversationId, MediaId, SeqId, UserId};
 
 use super::features::Feature;
 use super::history::Replica;
@@ -59,6 +59,8 @@ pub enum Finding {
     Lost { conversation: ConversationId, seq: SeqId, id: Id, reader: Reader },
     #[error("{conversation}: message {id} was acknowledged at seq {seq}, but no client ever received it")]
     Vanished { conversation: ConversationId, seq: SeqId, id: Id },
+    #[error("the upload of file {media} was acknowledged, but the file {why}")]
+    LostFile { media: MediaId, why: String },
     #[error("{conversation}: {reader} received seq {got}, expected {expected}")]
     OutOfTurn { conversation: ConversationId, reader: Reader, expected: SeqId, got: SeqId },
     #[error("{conversation}: {reader} is missing the records from seq {next} on")]
@@ -140,7 +142,7 @@ impl Finding {
         match self {
             Finding::TwoMessages { .. } => 0,
             Finding::TwoPositions { .. } => 1,
-            Finding::Lost { .. } | Finding::Vanished { .. } => 2,
+            Finding::Lost { .. } | Finding::Vanished { .. } | Finding::LostFile { .. } => 2,
             Finding::OutOfTurn { .. } | Finding::EndsEarly { .. } | Finding::Hole { .. } => 3,
             Finding::BackInTime { .. } => 4,
             Finding::Reordered { .. } => 5,

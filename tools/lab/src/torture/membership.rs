@@ -19,9 +19,6 @@ use super::inject::{Injector, with_cluster};
 use super::node::Node;
 use super::plan::random_duration;
 
-/// This flag is needed even though the test stores no media files, because the cluster cannot verify that a node that
-/// is down has none.
-const WITHOUT_MEDIA: &[&str] = &["--give-up-media"];
 /// Maximum delay between the start of a node's join or removal and killing that node. A join or removal takes a few
 /// seconds.
 const KILL_DELAY_MAX: Duration = Duration::from_secs(3);
@@ -35,7 +32,7 @@ impl Injector {
         chance: &mut SmallRng,
     ) -> anyhow::Result<()> {
         let leaver = self.id_at(replica).await?;
-        self.retry(|| self.run_command("replace", leaver, WITHOUT_MEDIA)).await?;
+        self.retry(|| self.take_out("replace", leaver)).await?;
         self.start_replacement_node(replica, chance).await?;
         drop(process);
         self.wait_for_removed_node_exit(chance).await?;
@@ -53,7 +50,7 @@ impl Injector {
         self.start_replacement_node(replica, chance).await?;
         drop(process);
         self.wait_for_node_report(replica, is_settled).await?;
-        self.retry(|| self.run_command("remove", leaver, WITHOUT_MEDIA)).await?;
+        self.retry(|| self.take_out("remove", leaver)).await?;
         self.wait_for_removed_node_exit(chance).await?;
         self.wait_for_node_report(replica, is_settled).await
     }
@@ -85,7 +82,7 @@ impl Injector {
     pub(super) async fn replace_lost_disk(&self, replica: Replica, chance: &mut SmallRng) -> anyhow::Result<()> {
         let before = self.retry(|| self.query_node_membership_state(replica)).await?;
         self.with_node(replica, Node::wipe).await?;
-        self.retry(|| self.run_command("replace", before.node, WITHOUT_MEDIA)).await?;
+        self.retry(|| self.take_out("replace", before.node)).await?;
         with_cluster(&self.cluster, move |cluster| cluster.start_joining(replica, before.node)).await?;
         self.wait_until_rejoined(replica, before.generation, chance).await
     }
@@ -109,6 +106,12 @@ impl Injector {
         }
         self.wait_until_node_ready(replica).await?;
         self.wait_for_node_report(replica, |report| report.generation > generation && is_settled(report)).await
+    }
+
+    /// Runs `skein cluster remove` or `replace`. Releases before 0.5.0 do not replicate files, and must give them up.
+    async fn take_out(&self, verb: &str, node: NodeId) -> anyhow::Result<()> {
+        let gives_up = with_cluster(&self.cluster, |cluster| Ok(cluster.has_other_binary())).await?;
+        self.run_command(verb, node, if gives_up { &["--give-up-media"] } else { &[] }).await
     }
 
     /// Starts a new node to replace the one at position `replica` in the test cluster. Once the new node is ready,

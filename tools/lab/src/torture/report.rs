@@ -68,7 +68,7 @@ pub struct Summary {
     pub silences_ms: BTreeMap<&'static str, Vec<u64>>,
     /// Histogram of journal fsync durations on all nodes. A slow fsync lengthens a recovery.
     pub syncs: Vec<SyncBucket>,
-    /// For each feature of `--with`, the number of its answers that were checked.
+    /// For the files and each feature of `--with`, the number of its answers that were checked.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub feature_checks: BTreeMap<&'static str, u64>,
     /// Sends whose outcome is unknown because their client restarted.

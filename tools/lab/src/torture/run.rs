@@ -20,7 +20,7 @@ use super::action::{MESSAGES_PER_ACTION, SINGLE_MESSAGES_PER_ACTION};
 use super::cluster::{Cluster, ClusterOptions};
 use super::device::{Device, Phase};
 use super::fault::FaultKind;
-use super::features::{Feature, Features, Ledger, Receiver};
+use super::features::{Feature, Features, Files, Ledger, Receiver};
 use super::finding::Finding;
 use super::inject::Injector;
 use super::network::LoadBalancer;
@@ -50,7 +50,7 @@ pub struct RunOutcome {
     pub syncs: Vec<SyncBucket>,
     /// The reason why the run was abandoned, if that happened before the conversations were read back for checking.
     pub given_up: Option<Finding>,
-    /// The results of `--with`.
+    /// The results of the files and of `--with`.
     pub features: Ledger,
 }
 
@@ -116,6 +116,9 @@ async fn run_load_and_faults(
     let place = (entries.clone(), cluster.lock().data_dir());
     let features = OptionFuture::from((!args.with.is_empty()).then(|| Features::start(&args.with, place, webhook)));
     let features = features.await.transpose()?;
+    // Another release may not replicate files. After an upgrade, those that it has stored must be safe too.
+    let has_files = args.server_binary.is_none() || args.upgrade;
+    let files = OptionFuture::from(has_files.then(|| Files::start(cluster, entries.clone()))).await.transpose()?;
     recorder.begin_load();
     let mut devices =
         spawn_clients(args, seed, (&population, &entries, balancer.as_ref()), recorder, &phases, &settled)?;
@@ -158,10 +161,12 @@ async fn run_load_and_faults(
     phase.send_replace(Phase::Finish(heads.clone()));
     wait_for_clients_to_finish(&mut devices).await?;
     let features = OptionFuture::from(features.map(|features| features.finish(&heads))).await.transpose()?;
+    let mut features = features.unwrap_or_default();
+    OptionFuture::from(files.map(|files| files.finish(&mut features))).await.transpose()?;
     cluster.lock().ensure_all_running()?;
     let events = recorder.event_count().context("the event buffer is full: use a shorter run, or a lower --rate")?;
     eprintln!("torture: {events} events");
-    Ok(RunOutcome { syncs, given_up, features: features.unwrap_or_default() })
+    Ok(RunOutcome { syncs, given_up, features })
 }
 
 async fn subscribe_webhook(args: &Args, cluster: &Arc<Mutex<Cluster>>) -> Result<Option<Receiver>, Failure> {

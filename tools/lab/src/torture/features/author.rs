@@ -21,7 +21,7 @@ const NAME: &str = "torture-author";
 /// Enough for most shards of a small run to have one.
 const GROUPS: usize = 16;
 /// How long a connection and one request may take, so that a paused process costs little.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// A word of every text that is not streamed.
 pub(super) const COMMON_WORD: &str = "ledger";
 

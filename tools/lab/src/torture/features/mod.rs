@@ -1,4 +1,5 @@
-//! `--with`: uses search, streams, a webhook and saves while the faults go on, and checks each.
+//! `--with`: uses search, streams, a webhook and saves while the faults go on, and checks each. Files are checked in
+//! every run.
 //!
 //! These have a user and groups of their own, so the checker's history stays as it is. The user writes numbered texts, and
 //! the [`Ledger`] notes those that were acknowledged.
@@ -6,6 +7,7 @@
 //! Invariant: during the faults any request may fail, but no answer may be wrong. Afterwards everything must work.
 
 mod author;
+mod files;
 mod saves;
 mod search;
 mod streams;
@@ -24,6 +26,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use self::author::Author;
+pub(super) use self::files::Files;
 pub(super) use self::webhook::Receiver;
 use super::finding::Finding;
 use super::read_back::Heads;
