@@ -17,6 +17,7 @@ use std::time::Duration;
 use hashbrown::HashMap;
 use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
 use parking_lot::Mutex;
+use sequencer::state::{LogPosition, TermId};
 use smallvec::SmallVec;
 
 use super::fast_path::subscribe_where_unchanged;
@@ -95,6 +96,15 @@ impl ShardSource {
     /// Like [`Tails::announce`]. The gateway id in `subscription` is ignored.
     pub async fn subscribe(&self, subscription: Subscription) -> Result<Attachment, RequestError> {
         self.group.tails.announce_at(&self.tail, Subscription { gateway: self.id, ..subscription }).await
+    }
+
+    /// Returns the term of the applied entry `as_of`, or `None` if this replica's log does not contain `cursor`, or
+    /// has ended with a split. The response to the subscription must then not be used.
+    pub fn confirm(&self, cursor: LogPosition, as_of: LogIndex) -> Option<TermId> {
+        self.tail.shard.read(|state, _| {
+            let own = state.own_row();
+            (!own.is_retired() && own.terms.contains(cursor, state.applied())).then(|| own.terms.term_at(as_of))
+        })
     }
 
     /// Like [`Tails::announce_to_all`], for sources that are each paired with the device's cursor. The connection

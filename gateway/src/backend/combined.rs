@@ -11,13 +11,14 @@ use futures::FutureExt;
 use futures::future::{self, BoxFuture};
 use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, UserId};
 use sequencer::ShardTable;
+use sequencer::state::TermId;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::link::{LinkServer, LinkTarget, Placement};
 use super::local::{LocalCore, auditor};
 use super::source::{Dial, Sources};
 use super::{
-    Answer, Caller, ConnectionHandle, Core, GatewayHandle, Missed, Positions, SubscribeError, runs_where_device_is,
+    Answer, Caller, ConnectionHandle, Core, Cursors, GatewayHandle, Missed, SubscribeError, runs_where_device_is,
 };
 use crate::wire::operation::Operation;
 use crate::wire::proto::WebPush;
@@ -179,12 +180,17 @@ impl<G: GatewayHandle> Core for CombinedCore<G> {
         self.sources.register_device(user, &device);
     }
 
-    fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions> {
+    fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Cursors) -> BoxFuture<'_, Cursors> {
         self.sources.subscribe_to_all(listener.connection, user, cursors).boxed()
     }
 
-    fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
-        self.sources.subscribe(shard, subscription).boxed()
+    fn subscribe(
+        &self,
+        shard: ShardId,
+        subscription: Subscription,
+        term: TermId,
+    ) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
+        self.sources.subscribe(shard, subscription, term).boxed()
     }
 
     fn detach(&self, _: GatewayId, connection: ConnectionId, user: UserId, shards: &[ShardId]) {

@@ -14,6 +14,7 @@ use fanout::service::{CheckedRequest, Done, Outgoing, SendOutcome};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, ShardId, UserId};
+use sequencer::state::{LogPosition, TermId};
 use sequencer::{ProposalError, Shard, ShardTable};
 
 use super::caller::Caller;
@@ -33,12 +34,15 @@ pub(crate) fn unknown_operation(number: impl std::fmt::Display) -> RequestError 
 /// A log index for each of several shards, in ascending shard order.
 pub type Positions = Vec<(ShardId, LogIndex)>;
 
+/// A connection's position in each of several shards, in ascending shard order.
+pub type Cursors = Vec<(ShardId, LogPosition)>;
+
 /// The reason a subscription failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SubscribeError {
-    /// The client's sync cursor is ahead of the shard's log, even though a linearizable read brought the replica up to
-    /// date. A core node of an older version returns this error whenever its replica lags.
-    Behind,
+    /// The client's sync cursor is not in the shard's log, even though a linearizable read brought the replica up to
+    /// date.
+    NotInLog,
     /// Any failure to subscribe that has no variant of its own. The subscription must be retried.
     Refused(RequestError),
 }
@@ -48,14 +52,15 @@ pub enum SubscribeError {
 const READ_BARRIER_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl SubscribeError {
-    /// Classifies a failed subscription. If the client's sync cursor is ahead of the local replica, waits for the
+    /// Classifies a failed subscription. If the client's sync cursor is not in the local replica's log, waits for the
     /// replica to catch up first, so that a lagging replica does not make a valid cursor look invalid.
-    pub(super) async fn classify(fault: RequestError, shard: &Shard, cursor: LogIndex) -> SubscribeError {
-        if shard.applied() >= cursor {
+    pub(super) async fn classify(fault: RequestError, shard: &Shard, cursor: LogPosition) -> SubscribeError {
+        let is_in_log = || shard.read(|state, _| state.own_row().terms.contains(cursor, state.applied()));
+        if is_in_log() {
             return SubscribeError::Refused(fault);
         }
         match tokio::time::timeout(READ_BARRIER_TIMEOUT, shard.fresh()).await {
-            Ok(Ok(())) if shard.applied() < cursor => SubscribeError::Behind,
+            Ok(Ok(())) if !is_in_log() => SubscribeError::NotInLog,
             Ok(Ok(())) => SubscribeError::Refused(fault),
             _ => SubscribeError::Refused(ProposalError::NotLeading.into()),
         }
@@ -132,10 +137,16 @@ pub(crate) trait Core: Send + Sync + 'static {
     /// Subscribes a connection to the shards in `cursors`. Returns only the shards on which the connection is known to
     /// be up to date, each with the log index up to which it has missed nothing. On the other shards it may or may not
     /// have missed records.
-    fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions>;
+    fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Cursors) -> BoxFuture<'_, Cursors>;
 
-    /// Subscribes a connection to one shard, and reads the records that the connection missed on that shard.
-    fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>>;
+    /// Subscribes a connection to one shard, and reads the records that the connection missed on that shard. `term`
+    /// belongs to the subscription's cursor.
+    fn subscribe(
+        &self,
+        shard: ShardId,
+        subscription: Subscription,
+        term: TermId,
+    ) -> BoxFuture<'_, Result<Missed, SubscribeError>>;
 
     /// Stops deliveries to a connection, which may be subscribed to `shards`. Called when none of its subscription
     /// requests is in flight.

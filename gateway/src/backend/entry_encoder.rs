@@ -10,7 +10,7 @@ use bytes::BytesMut;
 use fanout::tail::{Delivery, LargeGroupSubscribers, Target};
 use logstore::id::{ConnectionId, ConversationId, SeqId};
 use logstore::{BodyPlace, RecordHead};
-use sequencer::state::without_content;
+use sequencer::state::{TermId, without_content};
 
 use crate::wire::record;
 
@@ -41,6 +41,7 @@ const FEW_CONNECTIONS: usize = 8;
 /// Scratch space for sorting one shard's deliveries. It is reused across entries, so a busy shard allocates nothing.
 #[derive(Default)]
 pub(crate) struct EntryEncoder {
+    term: TermId,
     bytes: BytesMut,
     spans: Vec<RecordSpan>,
     pairs: Vec<(ConnectionId, u32)>,
@@ -51,6 +52,8 @@ pub(crate) struct EntryEncoder {
 /// An entry's encoded records and their recipients.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct EncodedEntry<'a> {
+    /// The entry's term.
+    pub(crate) term: TermId,
     /// The encoded records, each as an element of the protobuf field `Deliver.records`.
     pub(crate) bytes: &'a [u8],
     /// The location of each record within `bytes`.
@@ -64,6 +67,7 @@ impl EntryEncoder {
     /// Encodes a log entry's records and sorts them by recipient. The large-group subscriber lists in `crowds` are
     /// expanded into individual recipients.
     pub(crate) fn load(&mut self, delivery: &Delivery, crowds: &[(Range<u32>, Arc<LargeGroupSubscribers>)]) {
+        self.term = delivery.batch.applied.term;
         self.bytes.clear();
         self.spans.clear();
         self.pairs.clear();
@@ -134,7 +138,7 @@ impl EntryEncoder {
 
     /// Returns the log entry that was encoded last.
     pub(crate) fn encoded(&self) -> EncodedEntry<'_> {
-        EncodedEntry { bytes: &self.bytes, spans: &self.spans, pairs: &self.pairs }
+        EncodedEntry { term: self.term, bytes: &self.bytes, spans: &self.spans, pairs: &self.pairs }
     }
 
     /// Frees the buffers after an unusually large entry.

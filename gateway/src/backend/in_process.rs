@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use fanout::service::{Done, Outgoing};
-use fanout::tail::{Attachment, Device, ShardSource, Subscription};
-use fanout::{RequestError, device_limits};
+use fanout::tail::{Device, ShardSource, Subscription};
+use fanout::{Code, RequestError, device_limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
-use sequencer::state::SYSTEM_USER;
+use sequencer::state::{LogPosition, SYSTEM_USER, TermId};
 
 use super::caller::Caller;
-use super::core::{Answer, SubscribeError};
+use super::core::{Answer, Cursors, SubscribeError};
 use super::handlers;
 use super::link::SourceId;
 use super::local::{LocalCore, auditor};
@@ -27,18 +27,25 @@ impl LocalCore {
         &self,
         source: &ShardSource,
         subscription: Subscription,
+        term: TermId,
     ) -> Result<Missed, SubscribeError> {
-        self.to_missed(source.subscribe(subscription).await, source.shard(), subscription.cursor).await
+        let cursor = LogPosition { index: subscription.cursor, term };
+        let unknown = || RequestError::new(Code::Timeout, "this replica's log does not have the cursor's term");
+        let answer = source.subscribe(subscription).await.and_then(|attachment| {
+            let term = source.confirm(cursor, attachment.as_of).ok_or_else(unknown)?;
+            Ok(Missed { term, ..Missed::from(attachment) })
+        });
+        self.classify_failure(answer, source.shard(), cursor).await
     }
 
-    pub(super) async fn to_missed(
+    pub(super) async fn classify_failure(
         &self,
-        answer: Result<Attachment, RequestError>,
+        answer: Result<Missed, RequestError>,
         shard: ShardId,
-        cursor: LogIndex,
+        cursor: LogPosition,
     ) -> Result<Missed, SubscribeError> {
         let fault = match answer {
-            Ok(attachment) => return Ok(Missed::from(attachment)),
+            Ok(missed) => return Ok(missed),
             Err(fault) => fault,
         };
         match self.sequencer.handle(shard).and_then(|handle| handle.local()) {
@@ -77,6 +84,20 @@ impl LocalCore {
     pub(super) fn release_sender_state(&self, connection: ConnectionId) {
         self.sequencer.forget_connection(connection);
     }
+}
+
+/// Implements [`super::Core::subscribe_to_all`] for sources on this node.
+pub(super) fn subscribe_where_unchanged<'a>(
+    mut sources: impl Iterator<Item = (&'a ShardSource, LogPosition)> + Clone,
+    connection: ConnectionId,
+    user: UserId,
+) -> Cursors {
+    let indexes = sources.clone().map(|(source, cursor)| (source, cursor.index));
+    let confirm = |(shard, index)| {
+        let (source, cursor) = sources.find(|(source, _)| source.shard() == shard)?;
+        Some((shard, LogPosition { index, term: source.confirm(cursor, index)? }))
+    };
+    ShardSource::subscribe_where_unchanged(indexes, connection, user).into_iter().filter_map(confirm).collect()
 }
 
 /// Starts resuming connections at sources on this node, each after its log index. Calls `confirm` for each source, with

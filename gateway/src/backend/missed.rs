@@ -14,6 +14,7 @@
 use fanout::tail::Attachment;
 use logstore::id::{LogIndex, ShardId};
 use sequencer::Record;
+use sequencer::state::TermId;
 
 use crate::wire::row::Row;
 
@@ -27,6 +28,8 @@ const PART_ROW_BYTES: usize = 16 << 10;
 pub struct Missed {
     /// The log index at which the subscription took effect. All later entries arrive through live delivery.
     pub as_of: LogIndex,
+    /// The term of `as_of`.
+    pub term: TermId,
     /// The conversations that changed after the connection's sync cursor.
     pub rows: Vec<Row>,
     /// The records that the connection missed. They are grouped by conversation in the order of `rows`, and each
@@ -79,7 +82,8 @@ impl From<Attachment> for Missed {
     fn from(attachment: Attachment) -> Missed {
         let mut rows = Row::all_of(&attachment.rows);
         rows.iter_mut().zip(attachment.changed_at).for_each(|(row, index)| row.changed_at = index);
-        Missed { as_of: attachment.as_of, rows, records: attachment.records, places: attachment.places }
+        let Attachment { as_of, records, places, .. } = attachment;
+        Missed { as_of, term: TermId::UNKNOWN, rows, records, places }
     }
 }
 
@@ -132,7 +136,13 @@ mod tests {
             bytes: Bytes::from_static(&[0; ROW_BYTES]),
             changed_at: LogIndex(*index),
         };
-        Missed { as_of: LogIndex(1000), rows: (0..).zip(changes).map(row).collect(), records: Vec::new(), places: None }
+        Missed {
+            as_of: LogIndex(1000),
+            term: TermId(1),
+            rows: (0..).zip(changes).map(row).collect(),
+            records: Vec::new(),
+            places: None,
+        }
     }
 
     #[test]

@@ -41,7 +41,7 @@ mod source;
 mod trace_context;
 
 pub(crate) use self::core::{
-    Answer, Core, Positions, SubscribeError, is_presence_request, merge_refusals, runs_where_device_is,
+    Answer, Core, Cursors, Positions, SubscribeError, is_presence_request, merge_refusals, runs_where_device_is,
     unknown_operation,
 };
 pub(crate) use caller::Caller;

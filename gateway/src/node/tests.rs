@@ -173,12 +173,15 @@ async fn resubscribing_after_a_delivery_reset_is_limited_by_catch_up_permits() {
 
 // The test runtime is single-threaded, so tasks acquire semaphore permits in the order in which they were spawned.
 #[tokio::test]
-async fn connections_with_cursors_ahead_of_the_log_do_not_block_others_and_eventually_get_a_full_sync() {
+async fn connections_with_cursors_ahead_of_the_log_are_reset_and_get_a_full_sync_without_blocking_others() {
     let dir = tempfile::tempdir().unwrap();
     let node = node(dir.path()).await;
     let gateway = &node.components.gateway;
     let places = take_free_permits(|| gateway.acquire_cursor_ahead_permit());
     let ahead = start_attaching_connections(gateway, places.len(), FUTURE_LOG_INDEX);
+    for connection in ahead.iter().map(ConnectionGuard::connection) {
+        wait_for("the reset of the cursor", async || drain_output(connection)).await;
+    }
     let others = caught_up_connections(gateway).await;
     assert!(!ahead.iter().any(|one| drain_output(one.connection())), "they wait apart");
     drop(places);

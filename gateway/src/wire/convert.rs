@@ -10,9 +10,7 @@ use fanout::service::{
 };
 use fanout::tail::{CallSignal, CallStatus, Device, DeviceClass, GatewayId, Hint};
 use fanout::{Code, Extras, RequestError};
-use logstore::id::{
-    ConnectionId, ConversationId, ConversationName, HistoryId, LogIndex, SeqId, ShardId, TimeMs, UserId,
-};
+use logstore::id::{ConnectionId, ConversationId, ConversationName, HistoryId, SeqId, ShardId, TimeMs, UserId};
 use logstore::{BodyPlace, Manifest};
 use prost::Message;
 use sequencer::state::{MembershipBody, RecallBody, Role, SignalBody};
@@ -396,11 +394,6 @@ pub fn readers(page: ReadersPage) -> proto::ReaderList {
 /// The number ("slot") that identifies a shard in a client's session cursor. It is opaque to clients.
 pub fn slot(shard: ShardId) -> u32 {
     u32::from(shard.0)
-}
-
-/// Encodes a client's new sync position in one shard's log as a protobuf `CursorStep`.
-pub fn step(shard: ShardId, told: LogIndex) -> proto::CursorStep {
-    proto::CursorStep { slot: slot(shard), value: told.0 }
 }
 
 /// Builds the protobuf summary of a shard's segment files. It is reported after the shard's journal entries have been

@@ -14,6 +14,7 @@ pub(crate) mod receipt;
 pub mod record;
 pub mod row;
 pub mod send;
+pub mod step;
 pub mod webhook;
 mod writer;
 

@@ -29,6 +29,7 @@ mod link_authentication;
 mod media;
 mod moderation;
 mod node;
+mod old_disk;
 mod omitted_bounds;
 mod place_index;
 mod placed_presence;

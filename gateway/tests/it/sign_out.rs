@@ -180,7 +180,7 @@ async fn a_connection_that_is_signed_out_while_it_catches_up_is_closed() {
     let home = leader_of(&node, ConversationId::system(UserId(tokens.user))).await.id();
     let history = Raw::connect(&node).await.hello(hello(&tokens.access_token)).await.history;
     let mut admin = Raw::signed_in(&node, &admin_token(&node)).await;
-    // A cursor that is ahead of the log keeps the connection from subscribing to the user's shard for some seconds.
+    // A cursor that is ahead of the log keeps the connection from subscribing to the user's shard for a while.
     let steps = vec![proto::CursorStep { slot: home.0.into(), value: 1 << 40 }];
     let cursor = Some(proto::Cursor { history, steps });
     let mut phone = Raw::connect(&node).await;

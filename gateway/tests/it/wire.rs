@@ -401,6 +401,6 @@ fn operation_numbers_and_names_never_change() {
 
 #[test]
 fn a_cursor_update_holds_the_shard_and_its_log_index() {
-    let step = convert::step(ShardId(3), LogIndex(9));
+    let step = gateway::wire::step::encode(ShardId(3), sequencer::state::LogPosition::at(LogIndex(9)));
     assert_eq!((step.slot, step.value), (3, 9));
 }

@@ -6,6 +6,7 @@ use logstore::{BodyPlace, RecordHead};
 pub use skein_model::Kept;
 
 use crate::Refusal;
+use crate::row::TermId;
 
 /// The result of one command.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -126,6 +127,8 @@ pub struct Applied {
     pub shard: ShardId,
     /// The entry.
     pub index: LogIndex,
+    /// The entry's term.
+    pub term: TermId,
     /// The log time after this entry.
     pub time: TimeMs,
     /// One outcome per command, in command order.
@@ -159,6 +162,7 @@ impl Applied {
         Applied {
             shard,
             index,
+            term: TermId::UNKNOWN,
             time,
             outcomes: Vec::new(),
             records: Vec::new(),

@@ -12,6 +12,7 @@ use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use prost::Message;
 use sequencer::LinkChannel;
+use sequencer::state::TermId;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::client::Grpc;
@@ -35,7 +36,9 @@ use super::{
 };
 use crate::auth::{Role, TOKEN_PROOF_BYTES};
 use crate::backend::trace_context::current_traceparent;
-use crate::backend::{Answer, Caller, ConnectionHandle, GatewayHandle, Missed, Positions, RequestId, SubscribeError};
+use crate::backend::{
+    Answer, Caller, ConnectionHandle, Cursors, GatewayHandle, Missed, Positions, RequestId, SubscribeError,
+};
 use crate::wire::convert as wire;
 use crate::wire::operation::Operation;
 
@@ -295,13 +298,13 @@ impl CoreLink {
         &self,
         connection: ConnectionId,
         user: UserId,
-        cursors: Positions,
+        cursors: Cursors,
         proof: Bytes,
-    ) -> Option<Positions> {
-        let cursors = convert::encode_positions(cursors);
+    ) -> Option<Cursors> {
+        let cursors = convert::encode_cursors(cursors);
         let announce = proto::AnnounceToAll { connection: connection.0, user: user.0, cursors, proof };
         match self.reads.request(question::What::AnnounceToAll(announce)).await.ok()? {
-            answer::What::Unchanged(unchanged) => convert::decode_positions(unchanged.as_of).ok(),
+            answer::What::Unchanged(unchanged) => convert::decode_cursors(unchanged.as_of).ok(),
             _ => None,
         }
     }
@@ -311,6 +314,7 @@ impl CoreLink {
         &self,
         shard: ShardId,
         subscription: Subscription,
+        term: TermId,
         proof: Bytes,
     ) -> Result<Missed, SubscribeError> {
         let announce = proto::Announce {
@@ -318,6 +322,7 @@ impl CoreLink {
             connection: subscription.connection.0,
             user: subscription.user.0,
             cursor: subscription.cursor.0,
+            term: term.0.into(),
             bodies: subscription.bodies,
             proof,
         };
@@ -326,7 +331,7 @@ impl CoreLink {
                 Ok(missed) => return Ok(missed),
                 Err(_) => mismatched_response(),
             },
-            Ok(answer::What::Behind(_)) => return Err(SubscribeError::Behind),
+            Ok(answer::What::Behind(_)) => return Err(SubscribeError::NotInLog),
             Ok(answer::What::Refused(error)) => convert::fault(error),
             Ok(_) => mismatched_response(),
             Err(unanswered) => unanswered.into(),

@@ -9,10 +9,11 @@ use logstore::id::{
     BodyHash, ClientMsgId, ConnectionId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, ShardId, TimeMs, UserId,
 };
 use logstore::{BodyPlace, RecordHead, RecordKind};
+use sequencer::state::{LogPosition, TermId};
 use sequencer::{CursorMoved, Record, Stored};
 
 use super::proto;
-use crate::backend::Missed;
+use crate::backend::{Cursors, Missed};
 pub(super) use crate::wire::convert::fault;
 use crate::wire::row::Row;
 use crate::wire::{convert, proto as client};
@@ -45,7 +46,7 @@ pub(super) fn decode_shard_id(number: u32) -> DecodeResult<ShardId> {
 
 /// Encodes a shard's log position.
 pub(super) fn encode_position(shard: ShardId, index: LogIndex) -> proto::Position {
-    proto::Position { shard: u32::from(shard.0), index: index.0 }
+    proto::Position { shard: u32::from(shard.0), index: index.0, term: 0 }
 }
 
 /// Decodes a shard's log position.
@@ -61,6 +62,25 @@ pub(super) fn encode_positions(entries: impl IntoIterator<Item = (ShardId, LogIn
 /// Decodes the log positions of several shards.
 pub(super) fn decode_positions(positions: Vec<proto::Position>) -> DecodeResult<Vec<(ShardId, LogIndex)>> {
     positions.into_iter().map(decode_position).collect()
+}
+
+/// Encodes a connection's positions in several shards.
+pub(super) fn encode_cursors(cursors: Cursors) -> Vec<proto::Position> {
+    let encode =
+        |(shard, LogPosition { index, term })| proto::Position { term: term.0.into(), ..encode_position(shard, index) };
+    cursors.into_iter().map(encode).collect()
+}
+
+/// Decodes a connection's positions in several shards.
+pub(super) fn decode_cursors(positions: Vec<proto::Position>) -> DecodeResult<Cursors> {
+    let decode = |proto::Position { shard, index, term }| {
+        Ok((decode_shard_id(shard)?, LogPosition { index: LogIndex(index), term: decode_term(term)? }))
+    };
+    positions.into_iter().map(decode).collect()
+}
+
+pub(super) fn decode_term(term: u32) -> DecodeResult<TermId> {
+    u16::try_from(term).map(TermId).map_err(|_| MalformedMessage("term"))
 }
 
 /// Encodes a request that asks another core node to take over delivery to these connections. `passes` holds, for each
@@ -160,8 +180,8 @@ pub(super) fn decode_send_outcomes(reply: client::SendReply, messages: usize) ->
 
 /// Encodes a subscription response, split into parts of limited size.
 pub(super) fn encode_subscription_response(missed: Missed) -> Vec<proto::Attached> {
-    let as_of = missed.as_of.0;
-    let piece = || proto::Attached { as_of, more: true, ..proto::Attached::default() };
+    let (as_of, term) = (missed.as_of.0, missed.term.0.into());
+    let piece = || proto::Attached { as_of, term, more: true, ..proto::Attached::default() };
     let (mut pieces, mut current, mut bytes) = (Vec::new(), piece(), 0);
     let mut close = |current: &mut proto::Attached, bytes: &mut usize, added: usize| {
         *bytes += added;
@@ -194,6 +214,7 @@ pub(super) fn decode_subscription_response(attached: proto::Attached) -> DecodeR
     let places = attached.places.into_iter().map(decode_shard_id).collect::<DecodeResult<Vec<_>>>()?;
     Ok(Missed {
         as_of: LogIndex(attached.as_of),
+        term: decode_term(attached.term)?,
         rows,
         records: attached.records.into_iter().map(decode_record).collect::<DecodeResult<_>>()?,
         places: Some(places).filter(|places| !places.is_empty()),
@@ -332,7 +353,7 @@ mod tests {
     fn a_rows_last_change_crosses_the_link_unless_the_core_is_too_old_to_send_it() {
         let encoded = client::Conversation { conversation: convert::id_bytes(7), ..Default::default() }.encode_to_vec();
         let row = Row { changed_at: LogIndex(5), ..Row::read(encoded.into()).unwrap() };
-        let sent = Missed { as_of: LogIndex(8), rows: vec![row], records: Vec::new(), places: None };
+        let sent = Missed { as_of: LogIndex(8), term: TermId(9), rows: vec![row], records: Vec::new(), places: None };
         let piece = encode_subscription_response(sent.clone()).remove(0);
         assert_eq!(decode_subscription_response(piece.clone()), Ok(sent));
         let old = decode_subscription_response(proto::Attached { changed_at: Vec::new(), ..piece }).unwrap();
@@ -345,7 +366,7 @@ mod tests {
         #[test]
         fn a_subscription_response_is_reassembled_from_its_pieces(sizes in prop::collection::vec(0usize..70_000, 0..40)) {
             let records: Vec<Record> = sizes.iter().map(|&bytes| record_with_body_size(bytes)).collect();
-            let whole = Missed { as_of: LogIndex(8), rows: Vec::new(), records: records.clone(), places: Some(vec![ShardId(3)]) };
+            let whole = Missed { as_of: LogIndex(8), term: TermId(9), rows: Vec::new(), records: records.clone(), places: Some(vec![ShardId(3)]) };
             let pieces = encode_subscription_response(whole);
             prop_assert!(pieces.iter().rev().skip(1).all(|piece| piece.more) && !pieces.last().unwrap().more);
             prop_assert!(pieces.iter().all(|piece| piece.encoded_len() < RESPONSE_PART_BYTES + 100_000));

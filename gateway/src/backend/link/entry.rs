@@ -2,6 +2,7 @@
 //! per entry and none per record. `proto/core.proto` shows the layout.
 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId};
+use sequencer::state::TermId;
 
 use super::convert::{self, MalformedMessage};
 use super::proto;
@@ -14,6 +15,7 @@ pub(super) struct DecodedEntry {
     pub(super) index: LogIndex,
     /// The connections that must subscribe to another shard, each with that shard.
     pub(super) places: Vec<(ConnectionId, ShardId)>,
+    term: TermId,
     bytes: bytes::Bytes,
     spans: Vec<RecordSpan>,
     pairs: Vec<(ConnectionId, u32)>,
@@ -25,6 +27,7 @@ pub(super) fn encode_entry(shard: ShardId, index: LogIndex, of: EncodedEntry<'_>
     proto::Entry {
         shard: u32::from(shard.0),
         index: index.0,
+        term: of.term.0.into(),
         records: bytes::Bytes::copy_from_slice(of.bytes),
         conversations: of.spans.iter().flat_map(halves).collect(),
         seqs: of.spans.iter().map(|span| span.seq.0).collect(),
@@ -69,6 +72,7 @@ pub(super) fn decode_entry(entry: proto::Entry) -> Result<DecodedEntry, Malforme
     Ok(DecodedEntry {
         shard: convert::decode_shard_id(entry.shard)?,
         index: LogIndex(entry.index),
+        term: convert::decode_term(entry.term)?,
         places: entry.places.iter().map(decode_place).collect::<Result<_, _>>()?,
         bytes: entry.records,
         spans,
@@ -108,7 +112,7 @@ fn locate_records(entry: &proto::Entry) -> Result<Vec<RecordSpan>, MalformedMess
 impl DecodedEntry {
     /// Borrows this log entry in the form that the gateway uses to deliver its records to connections.
     pub(super) fn encoded(&self) -> EncodedEntry<'_> {
-        EncodedEntry { bytes: &self.bytes, spans: &self.spans, pairs: &self.pairs }
+        EncodedEntry { term: self.term, bytes: &self.bytes, spans: &self.spans, pairs: &self.pairs }
     }
 }
 
@@ -142,7 +146,7 @@ mod tests {
             to in prop::collection::vec((1u64..9, 0u32..20), 0..40),
         ) {
             let (bytes, spans, pairs) = build_entry(&lengths, &to);
-            let encoded = EncodedEntry { bytes: &bytes, spans: &spans, pairs: &pairs };
+            let encoded = EncodedEntry { term: TermId(9), bytes: &bytes, spans: &spans, pairs: &pairs };
             let sent = encode_entry(ShardId(3), LogIndex(70), encoded).encode_to_vec();
             let arrived = decode_entry(proto::Entry::decode(&sent[..]).unwrap()).unwrap();
             prop_assert_eq!((arrived.shard, arrived.index), (ShardId(3), LogIndex(70)));
@@ -157,7 +161,7 @@ mod tests {
             damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         ) {
             let (bytes, spans, pairs) = build_entry(&lengths, &to);
-            let encoded = EncodedEntry { bytes: &bytes, spans: &spans, pairs: &pairs };
+            let encoded = EncodedEntry { term: TermId(9), bytes: &bytes, spans: &spans, pairs: &pairs };
             let mut sent = encode_entry(ShardId(3), LogIndex(70), encoded).encode_to_vec();
             for (at, byte) in damage {
                 let at = at.index(sent.len());

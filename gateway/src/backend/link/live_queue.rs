@@ -350,7 +350,7 @@ mod tests {
     #[test]
     fn updates_that_a_gateway_awaits_are_never_dropped_and_follow_the_resets() {
         let mut queue = LiveQueueState::default();
-        let resumed = news::What::Resumed(proto::Position { shard: 1, index: 5 });
+        let resumed = news::What::Resumed(proto::Position { shard: 1, index: 5, term: 0 });
         for what in [resumed.clone(), news::What::Leaving(true)] {
             queue.push(proto::News { what: Some(what), source: 0 });
         }

@@ -308,6 +308,7 @@ mod tests {
             number: 1,
             what: Some(answer::What::Attached(proto::Attached {
                 as_of: 7,
+                term: 0,
                 rows: Vec::new(),
                 records: vec![proto::Stored { seq, ..proto::Stored::default() }],
                 more,

@@ -256,7 +256,7 @@ impl RequestHandler {
     /// usual after a brief network outage. It spawns no task and does not wait for a concurrency permit.
     fn subscribe_to_all(&self, announce: proto::AnnounceToAll) -> Result<answer::What, MalformedMessage> {
         let (connection, user) = (ConnectionId(announce.connection), UserId(announce.user));
-        let cursors = convert::decode_positions(announce.cursors)?;
+        let cursors = convert::decode_cursors(announce.cursors)?;
         if let Err(fault) = self.authenticate(user, &announce.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
             return Ok(refusal_response(&fault));
         }
@@ -264,11 +264,11 @@ impl RequestHandler {
             Some(sources) => sources.subscribe_to_all(connection, user, cursors),
             None => self.whole_node().subscribe_to_all(connection, user, cursors),
         };
-        Ok(answer::What::Unchanged(proto::Unchanged { as_of: convert::encode_positions(unchanged) }))
+        Ok(answer::What::Unchanged(proto::Unchanged { as_of: convert::encode_cursors(unchanged) }))
     }
 
     fn subscribe(&self, announce: &proto::Announce) -> Result<ResponsePartsFuture, MalformedMessage> {
-        let shard = convert::decode_shard_id(announce.shard)?;
+        let (shard, term) = (convert::decode_shard_id(announce.shard)?, convert::decode_term(announce.term)?);
         if let Err(fault) = self.authenticate(UserId(announce.user), &announce.proof, OPERATION_REQUIRED_FOR_DELIVERY) {
             return Ok(single_part_response(ready(refusal_response(&fault)).boxed()));
         }
@@ -286,12 +286,12 @@ impl RequestHandler {
         let announcing = tokio::spawn(async move {
             let room = attaching.acquire_owned().await.ok();
             let answer = match sources {
-                Some(sources) => sources.subscribe(&core, shard, subscription).await,
+                Some(sources) => sources.subscribe(&core, shard, subscription, term).await,
                 None => whole_node.subscribe(shard, subscription).await,
             };
             let answers = match answer {
                 Ok(missed) => subscription_response_parts(missed),
-                Err(SubscribeError::Behind) => vec![answer::What::Behind(true)],
+                Err(SubscribeError::NotInLog) => vec![answer::What::Behind(true)],
                 Err(SubscribeError::Refused(fault)) => vec![refusal_response(&fault)],
             };
             (answers, room)

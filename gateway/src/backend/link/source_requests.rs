@@ -6,20 +6,21 @@
 
 use std::time::Duration;
 
-use fanout::tail::{ShardSource, Subscription};
+use fanout::tail::Subscription;
 use fanout::{Code, RequestError};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
+use sequencer::state::TermId;
 
 use super::convert;
 use super::proto::{self, answer, news};
 use super::served_sources::ServedSources;
 use super::server::refusal_response;
 use super::source_gate::SourceId;
-use crate::backend::in_process::resume_at;
+use crate::backend::in_process::{resume_at, subscribe_where_unchanged};
 use crate::backend::local::LocalCore;
-use crate::backend::{Missed, Positions, SubscribeError};
+use crate::backend::{Cursors, Missed, Positions, SubscribeError};
 
 /// The retry delay that is suggested when a shard has no source on this link.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -48,16 +49,17 @@ impl ServedSources {
         core: &LocalCore,
         shard: ShardId,
         subscription: Subscription,
+        term: TermId,
     ) -> Result<Missed, SubscribeError> {
         let (_, replica) = self.get(shard).ok_or_else(|| SubscribeError::Refused(not_here_error(shard)))?;
-        core.subscribe_at(&replica, subscription).await
+        core.subscribe_at(&replica, subscription, term).await
     }
 
-    pub(super) fn subscribe_to_all(&self, connection: ConnectionId, user: UserId, cursors: Positions) -> Positions {
+    pub(super) fn subscribe_to_all(&self, connection: ConnectionId, user: UserId, cursors: Cursors) -> Cursors {
         let replicas: Vec<_> =
             cursors.into_iter().filter_map(|(shard, cursor)| Some((self.get(shard)?.1, cursor))).collect();
         let replicas = replicas.iter().map(|(replica, cursor)| (&**replica, *cursor));
-        ShardSource::subscribe_where_unchanged(replicas, connection, user)
+        subscribe_where_unchanged(replicas, connection, user)
     }
 
     /// Starts resuming connections on each shard in `positions`. The confirmation follows the replayed entries on the

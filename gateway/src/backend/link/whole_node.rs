@@ -8,13 +8,14 @@ use std::sync::Arc;
 use fanout::tail::{Device, Listener, Subscription};
 use logstore::id::{ConnectionId, LogIndex, NodeId, ShardId, UserId};
 use sequencer::Sequencer;
+use sequencer::state::LogPosition;
 
 use super::convert;
 use super::live_queue::LiveQueue;
 use super::placement::is_planned_voter;
 use super::proto::news;
 use crate::backend::local::LocalCore;
-use crate::backend::{Missed, Positions, SubscribeError};
+use crate::backend::{Cursors, Missed, Positions, SubscribeError};
 
 /// Whether this node can be a gateway's single source. With a replica count, it must store every shard, and the cluster
 /// map must let it keep them all.
@@ -41,17 +42,18 @@ impl WholeNodeLink {
         self.detach_if_disconnected(connection, user);
     }
 
-    pub(super) fn subscribe_to_all(&self, connection: ConnectionId, user: UserId, cursors: Positions) -> Positions {
+    pub(super) fn subscribe_to_all(&self, connection: ConnectionId, user: UserId, cursors: Cursors) -> Cursors {
+        let cursors = Vec::from_iter(cursors.into_iter().map(|(shard, cursor)| (shard, cursor.index)));
         let unchanged =
             self.core.tails.announce_to_all(Listener { gateway: self.queue.id(), connection }, user, &cursors);
         self.detach_if_disconnected(connection, user);
-        unchanged
+        unchanged.into_iter().map(|(shard, as_of)| (shard, LogPosition::at(as_of))).collect()
     }
 
     pub(super) async fn subscribe(&self, shard: ShardId, subscription: Subscription) -> Result<Missed, SubscribeError> {
         let answer = self.core.tails.announce(shard, subscription).await;
         self.detach_if_disconnected(subscription.connection, subscription.user);
-        self.core.to_missed(answer, shard, subscription.cursor).await
+        self.core.classify_failure(answer.map(Missed::from), shard, LogPosition::at(subscription.cursor)).await
     }
 
     pub(super) async fn resume(self, connections: Vec<(ConnectionId, UserId)>, positions: Positions) {

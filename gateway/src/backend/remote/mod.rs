@@ -30,6 +30,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use logstore::id::{ConnectionId, ConversationId, HistoryId, NodeId, ShardId, UserId};
 use parking_lot::Mutex;
+use sequencer::state::TermId;
 use sequencer::{PeerTls, ShardTable};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -37,7 +38,7 @@ use tokio::time::Instant;
 use self::known_cores::KnownCores;
 use self::routes::Routes;
 use super::caller::Caller;
-use super::core::{Answer, Core, Positions, SubscribeError, runs_where_device_is};
+use super::core::{Answer, Core, Cursors, SubscribeError, runs_where_device_is};
 use super::handles::{ConnectionHandle, GatewayHandle};
 use super::link::{
     CoreAddress, CoreLink, FileConnections, GatewayProcess, Handshake, NoResponseReason, Sender, handshake,
@@ -292,12 +293,17 @@ impl<G: GatewayHandle> Core for RemoteCore<G> {
         self.sources.register_device(user, &device);
     }
 
-    fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Positions) -> BoxFuture<'_, Positions> {
+    fn subscribe_to_all(&self, listener: Listener, user: UserId, cursors: Cursors) -> BoxFuture<'_, Cursors> {
         self.sources.subscribe_to_all(listener.connection, user, cursors).boxed()
     }
 
-    fn subscribe(&self, shard: ShardId, subscription: Subscription) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
-        self.sources.subscribe(shard, subscription).boxed()
+    fn subscribe(
+        &self,
+        shard: ShardId,
+        subscription: Subscription,
+        term: TermId,
+    ) -> BoxFuture<'_, Result<Missed, SubscribeError>> {
+        self.sources.subscribe(shard, subscription, term).boxed()
     }
 
     fn detach(&self, _: GatewayId, connection: ConnectionId, user: UserId, shards: &[ShardId]) {

@@ -39,20 +39,22 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
-use fanout::tail::{ShardSource, Subscription};
+use fanout::tail::Subscription;
 use fanout::{Code, RequestError};
 use futures::future::join_all;
 use logstore::id::{ConnectionId, ConversationId, ShardId, UserId};
 use parking_lot::Mutex;
 use sequencer::ShardTable;
+use sequencer::state::TermId;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 pub(crate) use self::links::Dial;
 use self::replica::{Replica, Source};
+use super::in_process::subscribe_where_unchanged;
 use super::link::{CoreLink, LiveStream, Placement, SourceGate, SourceId, StreamEnd};
 use super::local::LocalCore;
-use super::{GatewayHandle, Missed, PerShard, Positions, SubscribeError};
+use super::{Cursors, GatewayHandle, Missed, PerShard, SubscribeError};
 
 /// The retry delay that is suggested while a shard has no source.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -168,27 +170,27 @@ impl<G: GatewayHandle> Sources<G> {
     }
 
     /// Implements [`super::Core::subscribe`].
-    pub(crate) async fn subscribe(&self, shard: ShardId, subscription: Subscription) -> Result<Missed, SubscribeError> {
+    pub(crate) async fn subscribe(
+        &self,
+        shard: ShardId,
+        subscription: Subscription,
+        term: TermId,
+    ) -> Result<Missed, SubscribeError> {
         let source = self.source(shard).ok_or_else(|| SubscribeError::Refused(no_source_error(shard)))?;
         match &source.replica {
-            Replica::Local(core, replica) => core.subscribe_at(replica, subscription).await,
+            Replica::Local(core, replica) => core.subscribe_at(replica, subscription, term).await,
             Replica::Remote(link) => {
-                link.subscribe(shard, subscription, self.credential(subscription.connection)).await
+                link.subscribe(shard, subscription, term, self.credential(subscription.connection)).await
             }
         }
     }
 
     /// Implements [`super::Core::subscribe_to_all`], with one call to each node concerned.
-    pub(crate) async fn subscribe_to_all(
-        &self,
-        connection: ConnectionId,
-        user: UserId,
-        cursors: Positions,
-    ) -> Positions {
+    pub(crate) async fn subscribe_to_all(&self, connection: ConnectionId, user: UserId, cursors: Cursors) -> Cursors {
         let sources: Vec<_> =
             cursors.into_iter().filter_map(|(shard, cursor)| Some((self.source(shard)?, cursor))).collect();
         let local = sources.iter().filter_map(|(source, cursor)| Some((source.local()?, *cursor)));
-        let mut unchanged = ShardSource::subscribe_where_unchanged(local, connection, user);
+        let mut unchanged = subscribe_where_unchanged(local, connection, user);
         let mut calls = Vec::new();
         for (link, cursors) in by_link(sources.iter().map(|(source, cursor)| (&**source, (source.shard(), *cursor)))) {
             calls.push(link.subscribe_to_all(connection, user, cursors, self.credential(connection)));

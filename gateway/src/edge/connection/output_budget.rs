@@ -123,7 +123,7 @@ mod tests {
         let then = connection.update(|shared| {
             shared.out.extend_from_slice(&vec![0; bytes]);
             let feed = shared.feed.as_mut().unwrap();
-            feed.entry(0, LogIndex(index), std::iter::empty(), &[], &mut shared.out)
+            feed.entry(0, sequencer::state::LogPosition::at(LogIndex(index)), std::iter::empty(), &[], &mut shared.out)
         });
         assert_eq!(then, Some(FollowUp::Nothing));
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::{Bytes, BytesMut};
 use fanout::tail::Device;
 use fanout::{Code, RequestError};
-use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, UserId};
 use sequencer::ShardTable;
 use skein_protocol::capability;
 use skein_protocol::limits::{CLIENT_CHARS_MAX, CURSOR_STEPS_MAX, DEVICE_BYTES_MAX};
@@ -20,7 +20,7 @@ use crate::edge::session::{Gateway, count_admin_refusal, is_admin_token};
 use crate::wire::body::{encode, parse};
 use crate::wire::frame::{self, FLAG_PUSH, FLAG_RESPONSE, Header};
 use crate::wire::operation::Operation;
-use crate::wire::{convert, proto};
+use crate::wire::{convert, proto, step};
 
 /// How long to wait for confirmation that a client's sign-in session is still valid. If none arrives in time, the
 /// client is admitted anyway, and the session is checked later.
@@ -267,7 +267,7 @@ fn position_from_cursor(gateway: &Gateway, cursor: Option<&proto::Cursor>) -> Re
         return Ok(DevicePosition::Otherwise(proto::CursorReset { history, forks: Vec::new() }));
     }
     // A step for an unknown shard is no error, because the device may have heard of a split before this gateway.
-    let steps = cursor.steps.iter().map(|step| (step.slot as usize, LogIndex(step.value)));
+    let steps = cursor.steps.iter().map(|one| (one.slot as usize, step::decode(one.value)));
     Ok(DevicePosition::Cursor(ClientCursor::new(steps.collect())))
 }
 

@@ -59,6 +59,7 @@ pub(super) fn begin(
         Operation::Ping => {
             let pong = hello::answer_ping(gateway, &body)?;
             connection.reply(header.operation, header.request_id, |out| out.extend_from_slice(&pong));
+            connection.update(|s| s.feed.as_mut().map(|feed| feed.write_skipped_steps(&mut s.out)));
             Ok(())
         }
         // Typing indicators are best-effort and clients repeat them, so under overload they are dropped without an

@@ -38,9 +38,6 @@ const QUEUE_ROOM_TIMEOUT: Duration = Duration::from_secs(2);
 const RECORDS_WAIT_MAX: Duration = Duration::from_secs(4);
 /// Retry delay for a shard that does not respond or is lagging.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
-/// Maximum number of attempts to subscribe while the client's sync cursor is ahead of the shard's log. After that the
-/// cursor is treated as invalid, and the device is synced from scratch.
-const CURSOR_AHEAD_ATTEMPTS_MAX: u32 = 10;
 
 /// Catches a connection up on every shard, repeating until no shard is left behind.
 pub async fn run(gateway: Arc<Gateway>, connection: Arc<Connection>) {
@@ -114,7 +111,7 @@ async fn shards_with_updates(gateway: &Gateway, follower: &CatchUpTask<'_>, slot
         return remaining;
     }
     let listener = Listener { gateway: gateway.id(), connection: connection.id() };
-    let cursors = subscriptions.iter().map(|subscription| (subscription.shard, subscription.taken)).collect();
+    let cursors = subscriptions.iter().map(|subscription| (subscription.shard, subscription.position())).collect();
     let unchanged = gateway.core().subscribe_to_all(listener, follower.who.user, cursors).await;
     counter!("skein_attaches_total").increment(unchanged.len() as u64);
     let others =
@@ -135,7 +132,7 @@ async fn catch_up_shard<'a>(
     }
     let announced = follower.connection.update(|s| s.feed.as_mut().and_then(|feed| feed.subscribe(slot)));
     let Some(subscription) = announced.flatten() else { return };
-    match subscribe_to_shard(gateway, follower, subscription, &mut place).await {
+    match subscribe_to_shard(gateway, follower, subscription).await {
         Some(answer) => {
             // A sign-out from before the subscription is not delivered live, but has changed the user's system log.
             let system_log = ConversationId::system(follower.who.user);
@@ -156,11 +153,10 @@ async fn release_permit_and_back_off(place: &mut CatchUpPermit<'_>) {
     tokio::time::sleep(RETRY_AFTER).await;
 }
 
-async fn subscribe_to_shard<'a>(
-    gateway: &'a Gateway,
+async fn subscribe_to_shard(
+    gateway: &Gateway,
     follower: &CatchUpTask<'_>,
     subscription: PendingSubscription,
-    place: &mut CatchUpPermit<'a>,
 ) -> Option<Missed> {
     let announcement = Subscription {
         gateway: gateway.id(),
@@ -169,39 +165,26 @@ async fn subscribe_to_shard<'a>(
         cursor: subscription.taken,
         bodies: follower.reads_records(subscription),
     };
-    for _ in 0..CURSOR_AHEAD_ATTEMPTS_MAX {
-        match gateway.core().subscribe(subscription.shard, announcement).await {
-            Ok(answer) if subscription.accepts(answer.as_of) => return Some(answer),
-            Err(SubscribeError::Refused(fault)) => {
-                tracing::debug!(shard = %subscription.shard, %fault, "the shard refused a connection's subscription");
-                follower.is_ahead.fetch_or(fault.code == Code::Unavailable, Ordering::Relaxed);
-                abandon_subscription(follower, subscription, false);
-                return None;
-            }
-            _ => follower.is_ahead.store(true, Ordering::Relaxed),
+    let PendingSubscription { shard, term, .. } = subscription;
+    match gateway.core().subscribe(shard, announcement, term).await {
+        Ok(answer) if subscription.accepts(answer.as_of) => return Some(answer),
+        Ok(_) => follower.is_ahead.store(true, Ordering::Relaxed),
+        Err(SubscribeError::Refused(fault)) => {
+            tracing::debug!(%shard, %fault, "the shard refused a connection's subscription");
+            follower.is_ahead.fetch_or(fault.code == Code::Unavailable, Ordering::Relaxed);
         }
-        release_permit_and_back_off(place).await;
-        *place = follower.acquire_permit(gateway).await;
-        if !awaits_subscription(follower, subscription) {
-            return None;
+        Err(SubscribeError::NotInLog) => {
+            let (user, cursor) = (follower.who.user, subscription.taken);
+            tracing::warn!(%shard, %user, %cursor, "a client's session cursor is not in its shard's log; resetting it");
+            follower.is_ahead.store(true, Ordering::Relaxed);
+            let history = gateway.history();
+            follower
+                .connection
+                .update(|s| s.feed.as_mut().map(|feed| feed.start_over(subscription, history, &mut s.out)));
         }
     }
-    tracing::warn!(
-        shard = %subscription.shard,
-        user = %follower.who.user,
-        cursor = %subscription.taken,
-        "a client's session cursor is ahead of its shard's log; discarding the cursor"
-    );
-    abandon_subscription(follower, subscription, true);
+    follower.connection.update(|s| s.feed.as_mut().map(|feed| feed.unanswered(subscription)));
     None
-}
-
-fn abandon_subscription(follower: &CatchUpTask<'_>, subscription: PendingSubscription, forget_cursor: bool) {
-    follower.connection.update(|s| s.feed.as_mut().map(|feed| feed.unanswered(subscription, forget_cursor)));
-}
-
-fn awaits_subscription(follower: &CatchUpTask<'_>, subscription: PendingSubscription) -> bool {
-    follower.connection.update(|s| s.feed.as_ref().is_some_and(|feed| feed.waits_for(subscription))).unwrap_or(false)
 }
 
 /// Writes the data that the client missed to its output queue in pieces, waiting for room before each piece. Returns
@@ -214,8 +197,11 @@ async fn write(
 ) -> Option<()> {
     let (connection, as_of) = (follower.connection, answer.as_of);
     let _held = connection.budget().hold(answer.bytes());
-    connection
-        .update(|s| s.feed.as_mut().map(|feed| feed.follow_places(subscription, answer.places.as_deref(), &mut s.out)));
+    write_to_feed(connection, |feed, out| {
+        feed.note_term(subscription, answer.term);
+        feed.follow_places(subscription, answer.places.as_deref(), out);
+        Some(())
+    })?;
     for part in answer.into_parts(follower.who.bodies) {
         write_rows_and_records(follower, subscription, &part, as_of, place).await?;
         wait_for_room(follower, Feed::has_room, place).await?;

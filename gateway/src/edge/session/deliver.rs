@@ -11,6 +11,7 @@ use fanout::give_way;
 use logstore::id::{ConnectionId, ConversationId, ConversationName, LogIndex, ShardId};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use sequencer::CursorMoved;
+use sequencer::state::LogPosition;
 
 use super::gateway::Gateway;
 use super::registry::ConnectionSlab;
@@ -133,13 +134,14 @@ struct DeliveryContext<'a> {
 impl DeliveryContext<'_> {
     fn enqueue(
         &mut self,
-        EntryRecords { index, records: EncodedEntry { bytes, spans, pairs }, deferrable }: EntryRecords<'_>,
+        EntryRecords { index, records: EncodedEntry { term, bytes, spans, pairs }, deferrable }: EntryRecords<'_>,
     ) {
         let Some(connection) = self.slab.get(pairs[0].0) else { return };
         let spans = pairs.iter().map(|&(_, number)| &spans[number as usize]);
         let can_wait = !deferrable.is_empty() && pairs.iter().all(|&(_, number)| deferrable[number as usize]);
+        let (slot, position) = (self.shard.0.into(), LogPosition { index, term });
         let queued = connection.queue(self.wakes.next_wakeup_urgency(can_wait), |shared| match &mut shared.feed {
-            Some(feed) => (feed.entry(self.shard.0.into(), index, spans.clone(), bytes, &mut shared.out), !feed.lags()),
+            Some(feed) => (feed.entry(slot, position, spans.clone(), bytes, &mut shared.out), !feed.lags()),
             None => (FollowUp::Nothing, false),
         });
         let ((then, is_taken), due) = queued.unwrap_or(((FollowUp::Nothing, false), WakeUrgency::Never));

@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 
 use logstore::id::{ConnectionId, LogIndex};
+use sequencer::state::TermId;
 
 use crate::backend::{EncodedEntry, RecordSpan};
 
@@ -37,6 +38,7 @@ pub(super) struct DeliveryScheduler(VecDeque<PendingEntry>);
 
 struct PendingEntry {
     index: LogIndex,
+    term: TermId,
     bytes: Vec<u8>,
     spans: Vec<RecordSpan>,
     deferrable: Vec<bool>,
@@ -99,6 +101,7 @@ impl PendingEntry {
     fn new(entry: EntryRecords<'_>, pairs: &[(ConnectionId, u32)]) -> PendingEntry {
         PendingEntry {
             index: entry.index,
+            term: entry.records.term,
             bytes: entry.records.bytes.to_vec(),
             spans: entry.records.spans.to_vec(),
             deferrable: entry.deferrable.to_vec(),
@@ -120,7 +123,7 @@ impl PendingEntry {
     fn deliver_to_connection_at(&mut self, first: usize, give: &mut impl FnMut(EntryRecords<'_>)) -> usize {
         let pairs = self.pairs[first..].chunk_by(|a, b| a.0 == b.0).next().unwrap_or_default();
         if !std::mem::replace(&mut self.is_given[first], true) {
-            let records = EncodedEntry { bytes: &self.bytes, spans: &self.spans, pairs };
+            let records = EncodedEntry { term: self.term, bytes: &self.bytes, spans: &self.spans, pairs };
             give(EntryRecords { index: self.index, records, deferrable: &self.deferrable });
         }
         pairs.len()
@@ -152,7 +155,7 @@ mod tests {
     ) -> Deliveries {
         let pairs: Vec<_> = pairs.into_iter().map(|(to, number)| (ConnectionId(to), number)).collect();
         let (records, mut given) =
-            (EncodedEntry { bytes: &index.to_le_bytes(), spans: &[], pairs: &pairs }, Vec::new());
+            (EncodedEntry { term: TermId(1), bytes: &index.to_le_bytes(), spans: &[], pairs: &pairs }, Vec::new());
         scheduler.submit_entry(
             EntryRecords { index: LogIndex(index), records, deferrable: &[] },
             &mut delivery_recorder(&mut given),

@@ -99,6 +99,7 @@ pub use shard::own::OwnRow;
 pub use shard::streams::OpenStreams;
 #[doc(hidden)]
 pub use shard::table::ShardTable;
+pub use shard::terms::{LogPosition, TermId, Terms};
 pub use shard::trimmed::Trimmed;
 pub use shard::unfinished::{Begun, Unfinished};
 pub use shard::{EndedGeneration, Figures, ShardRow};

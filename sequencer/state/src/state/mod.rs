@@ -98,6 +98,7 @@ pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow,
 pub use crate::row::{
     DeviceKeys, EncryptedFilter, Encryption, EnrolledDevice, IdentityRow, KeyLogItem, KeyLogItemKind, KeyLogRow,
 };
+pub use crate::row::{LogPosition, TermId, Terms};
 use account::redaction::UnsealedRedactions;
 #[doc(hidden)]
 pub use account::redaction::{greeting_author, redacted_rows, text_hash};

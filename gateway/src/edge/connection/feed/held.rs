@@ -3,7 +3,7 @@
 //! Invariant: the total bytes buffered across a connection's shards are bounded. If a shard's next entry does not fit,
 //! its buffer is discarded and the connection subscribes to that shard again.
 
-use logstore::id::LogIndex;
+use sequencer::state::LogPosition;
 
 use crate::backend::RecordSpan;
 
@@ -23,7 +23,7 @@ pub(super) struct BufferedLiveEntries {
 
 /// A buffered log entry, reduced to the records that one connection receives.
 pub(super) struct HeldEntry {
-    pub(super) index: LogIndex,
+    pub(super) position: LogPosition,
     pub(super) spans: Vec<RecordSpan>,
     pub(super) bytes: Box<[u8]>,
 }
@@ -32,7 +32,7 @@ impl BufferedLiveEntries {
     /// Buffers a log entry if it fits in `room`, the connection's remaining budget in bytes.
     pub(super) fn push_if_fits<'a>(
         &mut self,
-        index: LogIndex,
+        position: LogPosition,
         spans: impl Iterator<Item = &'a RecordSpan> + Clone,
         bytes: &[u8],
         room: usize,
@@ -45,7 +45,7 @@ impl BufferedLiveEntries {
             return self.discard_entries();
         }
         self.bytes += length + ENTRY_OVERHEAD_BYTES;
-        self.entries.push(HeldEntry::copy_entry(index, spans, bytes));
+        self.entries.push(HeldEntry::copy_entry(position, spans, bytes));
     }
 
     /// Discards the log entries that were buffered while waiting for a subscription response. Once that response
@@ -56,13 +56,13 @@ impl BufferedLiveEntries {
 }
 
 impl HeldEntry {
-    fn copy_entry<'a>(index: LogIndex, spans: impl Iterator<Item = &'a RecordSpan>, bytes: &[u8]) -> HeldEntry {
+    fn copy_entry<'a>(position: LogPosition, spans: impl Iterator<Item = &'a RecordSpan>, bytes: &[u8]) -> HeldEntry {
         let (mut own, mut moved) = (Vec::new(), Vec::new());
         for span in spans {
             let start = own.len() as u32;
             own.extend_from_slice(&bytes[span.start as usize..span.end as usize]);
             moved.push(RecordSpan { start, end: own.len() as u32, ..*span });
         }
-        HeldEntry { index, spans: moved, bytes: own.into_boxed_slice() }
+        HeldEntry { position, spans: moved, bytes: own.into_boxed_slice() }
     }
 }

@@ -16,7 +16,7 @@
 //!   leaves out counts as written once its conversation's row is.
 //! - The sync cursor position sent to the device is normally the log index in `taken`. If this connection has sent a
 //!   record whose send response may not be written yet, the position stays below that record. The position never
-//!   decreases.
+//!   decreases, unless the client is told to start over ([`rollback`]).
 //! - In the `Wanted` state, the connection still has to subscribe to the shard and catch up. New log entries are
 //!   dropped, because the response to that subscription will include them.
 //! - In the `Holding` state, the connection waits for its subscription response, and new log entries are buffered in
@@ -48,14 +48,16 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use fanout::Limits;
-use logstore::id::{ConnectionId, ConversationId, LogIndex, ShardId};
+use logstore::id::{ConnectionId, ConversationId, ShardId};
 use sequencer::ShardTable;
+use sequencer::state::{LogPosition, TermId};
 
 mod held;
 mod interest;
 mod own_records;
 mod places;
 mod positions;
+mod rollback;
 mod round;
 mod shards;
 
@@ -64,9 +66,9 @@ pub(crate) use own_records::SendNumber;
 pub(crate) use places::ClientCursor;
 pub(crate) use round::{Pace, PendingSubscription};
 
-use crate::wire::convert;
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
+use crate::wire::proto;
 
 /// Target size of the frames in which a log entry is delivered. Clients accept up to 1 MiB, and a record is at most 64
 /// KiB.
@@ -129,6 +131,8 @@ pub struct Feed {
     /// Set once a send ended with an unknown outcome. From then on, records that this connection sent are delivered to
     /// it like any other records.
     gives_own: bool,
+    /// Whether an entry with a term has had only records of this connection, and so no step.
+    has_skipped_step: bool,
     /// Whether a round of catch-up (fetching missed records) is waiting to be started. It is set when the connection
     /// must catch up on a shard, but no round can start yet.
     owes_round: bool,
@@ -152,8 +156,8 @@ impl Feed {
 
     /// Like [`Feed::new`], with one shard for each position.
     #[cfg(test)]
-    pub fn at_positions(connection: ConnectionId, positions: &[LogIndex], bounds: Bounds) -> Feed {
-        let cursor = ClientCursor::new(positions.iter().copied().enumerate().collect());
+    pub fn at_positions(connection: ConnectionId, positions: &[logstore::id::LogIndex], bounds: Bounds) -> Feed {
+        let cursor = ClientCursor::new(positions.iter().copied().map(LogPosition::at).enumerate().collect());
         Feed::new(connection, Arc::new(ShardTable::even(positions.len() as u16)), &cursor, bounds)
     }
 
@@ -169,6 +173,7 @@ impl Feed {
             own: UnacknowledgedOwnRecords::default(),
             interest: Interest::default(),
             gives_own: false,
+            has_skipped_step: false,
             owes_round: false,
             bounds,
             lagging: false,
@@ -209,7 +214,7 @@ impl Feed {
     pub fn entry<'a>(
         &mut self,
         slot: usize,
-        index: LogIndex,
+        position: LogPosition,
         spans: impl Iterator<Item = &'a RecordSpan> + Clone,
         bytes: &[u8],
         out: &mut BytesMut,
@@ -219,30 +224,30 @@ impl Feed {
         match shard.stage {
             DeliveryStage::Wanted => FollowUp::Nothing,
             DeliveryStage::Holding(_) => {
-                self.buffer_entry(slot, index, spans, bytes);
+                self.buffer_entry(slot, position, spans, bytes);
                 FollowUp::Nothing
             }
             // Skip this entry: the subscription response already included it, because live delivery was lagging behind
             // that response.
-            DeliveryStage::Live if index <= taken => FollowUp::Nothing,
+            DeliveryStage::Live if position.index <= taken => FollowUp::Nothing,
             DeliveryStage::Live if out.len() >= self.bounds.outbound_bytes => {
                 self.mark_lagging();
                 FollowUp::Nothing
             }
-            DeliveryStage::Live => self.write_entry(slot, index, spans, bytes, out),
+            DeliveryStage::Live => self.write_entry(slot, position, spans, bytes, out),
         }
     }
 
     fn buffer_entry<'a>(
         &mut self,
         slot: usize,
-        index: LogIndex,
+        position: LogPosition,
         spans: impl Iterator<Item = &'a RecordSpan> + Clone,
         bytes: &[u8],
     ) {
         let room = self.bounds.hold_bytes.saturating_sub(self.buffered_entry_bytes());
         if let DeliveryStage::Holding(held) = &mut self.slots[slot].stage {
-            held.push_if_fits(index, spans, bytes, room);
+            held.push_if_fits(position, spans, bytes, room);
         }
     }
 
@@ -264,10 +269,8 @@ impl Feed {
         self.interest.write_heads(out);
         let slots = &self.slots;
         self.own.answered(number, |slot, below| {
-            let taken = slots[slot].taken;
-            let start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
-            put_cursor_update(out, shard_in(slot), below.map_or(taken, |below| taken.min(below)));
-            frame::finish(out, start);
+            let shard = &slots[slot];
+            put_step_frame(out, shard.step(below.map_or(shard.taken, |below| shard.taken.min(below))));
         });
     }
 
@@ -377,7 +380,7 @@ impl Feed {
     fn write_entry<'a>(
         &mut self,
         slot: usize,
-        index: LogIndex,
+        LogPosition { index, term }: LogPosition,
         spans: impl Iterator<Item = &'a RecordSpan>,
         bytes: &[u8],
         out: &mut BytesMut,
@@ -386,7 +389,7 @@ impl Feed {
         let (mut then, mut has_own) = (FollowUp::Nothing, false);
         let shard = &mut self.slots[slot];
         shard.advance_reached_index(index);
-        shard.content = ShardContent::Conversations;
+        (shard.term, shard.content) = (term, ShardContent::Conversations);
         let mut holes = shard.holes;
         for span in spans {
             match self.check_sequence(span, &mut holes) {
@@ -414,13 +417,15 @@ impl Feed {
         let shard = &mut self.slots[slot];
         (shard.taken, shard.holes) = (index.max(shard.taken), holes);
         if out.len() > start + frame::HEADER_BYTES {
-            let step = self.own.step(slot, shard.taken);
+            let step = shard.step(self.own.step(slot, shard.taken));
             if self.interest.has_heads() {
                 finish_frame_or_drop_if_empty(out, start);
                 self.interest.write_heads(out);
                 start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
             }
-            put_cursor_update(out, shard_in(slot), step);
+            put_cursor_update(out, step);
+        } else if has_own && term != TermId::UNKNOWN {
+            self.has_skipped_step = true;
         }
         finish_frame_or_drop_if_empty(out, start);
         then
@@ -472,10 +477,16 @@ enum RecordDeliveryDecision {
     Hole,
 }
 
-/// Appends an update of the client's sync cursor (field 2 of `Deliver`), which sets its position in `shard` to the log
-/// index `told`.
-fn put_cursor_update(out: &mut BytesMut, shard: ShardId, told: LogIndex) {
-    prost::encoding::message::encode(2, &convert::step(shard, told), out);
+/// Appends an update of the client's sync cursor (field 2 of `Deliver`).
+fn put_cursor_update(out: &mut BytesMut, step: proto::CursorStep) {
+    prost::encoding::message::encode(2, &step, out);
+}
+
+/// Appends a `deliver` frame that has only a step.
+fn put_step_frame(out: &mut BytesMut, step: proto::CursorStep) {
+    let start = frame::begin(out, FLAG_PUSH, Operation::Deliver.number(), 0);
+    put_cursor_update(out, step);
+    frame::finish(out, start);
 }
 
 /// Finishes a frame, or drops it if its body is empty.

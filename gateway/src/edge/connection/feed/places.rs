@@ -22,34 +22,36 @@
 use std::sync::Arc;
 
 use bytes::BytesMut;
-use logstore::id::{ConnectionId, LogIndex, ShardId};
+use logstore::id::{ConnectionId, ShardId};
 use sequencer::ShardTable;
+use sequencer::state::{LogPosition, TermId};
 
 use super::round::put_caught_up;
 use super::shards::{FollowedShards, ShardContent, ShardFeedState, shard_in};
 use super::{Bounds, Feed, FollowUp, PendingSubscription};
+use crate::wire::step;
 
 /// The positions of a client's sync cursor, by slot. A slot without a position is at the beginning of its log.
 #[derive(Clone, Debug, Default)]
-pub struct ClientCursor(Vec<(usize, LogIndex)>);
+pub struct ClientCursor(Vec<(usize, LogPosition)>);
 
 impl ClientCursor {
     /// Collects the positions, which may be in any order. If a slot is repeated, its highest position is used.
-    pub fn new(mut steps: Vec<(usize, LogIndex)>) -> ClientCursor {
-        steps.sort_unstable_by_key(|&(slot, index)| (slot, std::cmp::Reverse(index)));
+    pub fn new(mut steps: Vec<(usize, LogPosition)>) -> ClientCursor {
+        steps.sort_unstable_by_key(|&(slot, position)| (slot, std::cmp::Reverse(position)));
         steps.dedup_by_key(|(slot, _)| *slot);
         ClientCursor(steps)
     }
 
     /// The client's position in one shard's log. A child continues the log of its parent.
-    pub fn position(&self, table: &ShardTable, shard: ShardId) -> LogIndex {
-        table.ancestors(shard).map(|ancestor| self.step(ancestor)).fold(self.step(shard), LogIndex::max)
+    pub fn position(&self, table: &ShardTable, shard: ShardId) -> LogPosition {
+        table.ancestors(shard).map(|ancestor| self.step(ancestor)).fold(self.step(shard), LogPosition::max)
     }
 
-    fn step(&self, shard: ShardId) -> LogIndex {
+    fn step(&self, shard: ShardId) -> LogPosition {
         self.0
             .binary_search_by_key(&usize::from(shard.0), |(slot, _)| *slot)
-            .map_or(LogIndex(0), |found| self.0[found].1)
+            .map_or(LogPosition::default(), |found| self.0[found].1)
     }
 }
 
@@ -96,6 +98,7 @@ impl Feed {
             Some(places) => places.iter().for_each(|place| _ = self.follow_place(*place)),
             None => Arc::clone(&self.table).live().for_each(|shard| _ = self.follow(shard)),
         }
+        self.follow_places_of_cursor();
         self.slots.shrink_to_fit();
         if let Some(cursor) = self.places.as_mut().and_then(|tracking| tracking.cursor.take()) {
             self.report_unfollowed_shards(&cursor, out);
@@ -103,6 +106,25 @@ impl Feed {
         if places.is_none() {
             self.places = None;
         }
+    }
+
+    /// Follows the shards on which a sparse cursor has a step. They are places too, unless the server has lost the user's
+    /// conversations there, which only a subscription finds out.
+    fn follow_places_of_cursor(&mut self) {
+        let (is_sparse, issued) = (self.has_sparse_cursor, usize::from(self.table.issued()));
+        let Some(ClientCursor(steps)) = self.unused_cursor().filter(|_| is_sparse) else { return };
+        let checkable = steps.iter().filter(|(slot, position)| *slot < issued && position.term != TermId::UNKNOWN);
+        let places = Vec::from_iter(checkable.map(|(slot, _)| shard_in(*slot)));
+        for place in places {
+            if self.table.children(place).is_none() {
+                self.follow(place);
+            }
+        }
+    }
+
+    /// The client's cursor, until the home shard has listed the places.
+    pub(super) fn unused_cursor(&mut self) -> Option<&mut ClientCursor> {
+        self.places.as_mut()?.cursor.as_mut()
     }
 
     /// Handles the home shard's live notice that the user has got a first conversation on the shard in `slot`.
@@ -127,7 +149,7 @@ impl Feed {
         let state = match self.places.as_ref().and_then(|places| places.cursor.as_ref()) {
             Some(cursor) => ShardFeedState::new(shard, cursor.position(&self.table, shard)),
             None => {
-                let mut state = ShardFeedState::new(shard, LogIndex(0));
+                let mut state = ShardFeedState::new(shard, LogPosition::default());
                 state.content = ShardContent::NewPlace;
                 state
             }
@@ -142,7 +164,7 @@ impl Feed {
             return;
         }
         for shard in (0..self.table.issued()).map(ShardId).filter(|shard| self.slots.get(shard.0.into()).is_none()) {
-            put_caught_up(out, shard, cursor.step(shard), false);
+            put_caught_up(out, step::encode(shard, cursor.step(shard)), false);
         }
     }
 }

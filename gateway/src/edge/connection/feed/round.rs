@@ -14,13 +14,14 @@ use logstore::RecordHead;
 use logstore::id::{LogIndex, ShardId};
 use prost::Message;
 use sequencer::Record;
+use sequencer::state::{LogPosition, TermId};
 
 use super::shards::{DeliveryStage, ShardContent, ShardFeedState, shard_in};
 use super::{Feed, finish_frame_or_drop_if_empty};
 use crate::wire::frame::{self, FLAG_PUSH};
 use crate::wire::operation::Operation;
 use crate::wire::row::Row;
-use crate::wire::{convert, proto, record};
+use crate::wire::{convert, proto, record, step};
 
 /// Target size of a piece of a catch-up, and of each of its frames. It takes one second at 64 kbit/s.
 const PIECE_BYTES: usize = 8 << 10;
@@ -47,10 +48,12 @@ pub struct PendingSubscription {
     /// The shard's id.
     pub shard: ShardId,
     /// The number of the catch-up round that made this subscription. A response to an earlier round is ignored.
-    pub round: u32,
+    pub round: u16,
     /// The index of the last log entry processed for the connection. The subscription response covers the entries after
     /// it.
     pub taken: LogIndex,
+    /// The newest term that the client has seen.
+    pub term: TermId,
     /// Whether the user got their first conversation on the shard while the connection was open. The response then
     /// replaces live delivery, so it must include the records even if the client asked for no missed records.
     pub is_new_place: bool,
@@ -61,6 +64,11 @@ pub struct PendingSubscription {
 }
 
 impl PendingSubscription {
+    /// The position that the shard must find in its log.
+    pub fn position(&self) -> LogPosition {
+        LogPosition { index: self.taken, term: self.term }
+    }
+
     /// Whether a subscription response as of the log index `as_of` is new enough. An older response comes from a
     /// replica that is behind what the connection has already received.
     pub fn accepts(&self, as_of: LogIndex) -> bool {
@@ -123,6 +131,7 @@ impl Feed {
             shard: shard_in(slot),
             round: of_shard.round,
             taken: of_shard.taken,
+            term: of_shard.term,
             is_new_place: of_shard.content == ShardContent::NewPlace,
             is_initial: !self.has_caught_up,
             reached: of_shard.reached,
@@ -135,16 +144,17 @@ impl Feed {
         slot.round == subscription.round && matches!(slot.stage, DeliveryStage::Holding(_))
     }
 
-    /// Arranges a retry of a subscription that failed or got an outdated response. If `forget_cursor` is set, the sync
-    /// position that the client supplied is discarded. The position reached by the records pushed on this connection is
-    /// always kept, because those records are known to be in the log, however far a replica lags.
-    pub fn unanswered(&mut self, subscription: PendingSubscription, forget_cursor: bool) {
+    /// Arranges a retry of a subscription that failed or got an outdated response.
+    pub fn unanswered(&mut self, subscription: PendingSubscription) {
         if self.waits_for(subscription) {
-            let slot = &mut self.slots[subscription.slot];
-            slot.stage = DeliveryStage::Wanted;
-            if forget_cursor {
-                slot.taken = slot.taken.min(slot.reached);
-            }
+            self.slots[subscription.slot].stage = DeliveryStage::Wanted;
+        }
+    }
+
+    /// Notes the term at which a subscription took effect. Call it before writing the response.
+    pub fn note_term(&mut self, subscription: PendingSubscription, term: TermId) {
+        if self.waits_for(subscription) {
+            self.slots[subscription.slot].term = term;
         }
     }
 
@@ -243,7 +253,7 @@ impl Feed {
         self.interest.write_heads(out);
         let slot = &mut self.slots[subscription.slot];
         (slot.taken, slot.content) = (slot.taken.max(position), ShardContent::Conversations);
-        put_caught_up(out, subscription.shard, self.own.step(subscription.slot, slot.taken), false);
+        put_caught_up(out, slot.step(self.own.step(subscription.slot, slot.taken)), false);
     }
 
     /// Notes that the client knows of each conversation's records up to the head in its row.
@@ -276,10 +286,10 @@ impl Feed {
         for entry in &held.entries {
             // Skip an entry that the subscription response covered, or that arrived twice: live, and again in the
             // replay after a failover to another core node.
-            if entry.index <= self.slots[subscription.slot].taken {
+            if entry.position.index <= self.slots[subscription.slot].taken {
                 continue;
             }
-            let _ = self.write_entry(subscription.slot, entry.index, entry.spans.iter(), &entry.bytes, out);
+            let _ = self.write_entry(subscription.slot, entry.position, entry.spans.iter(), &entry.bytes, out);
             if !matches!(self.slots[subscription.slot].stage, DeliveryStage::Live) {
                 return;
             }
@@ -293,15 +303,18 @@ impl Feed {
     pub fn unchanged(
         &mut self,
         subscriptions: &[PendingSubscription],
-        unchanged: &[(ShardId, LogIndex)],
+        unchanged: &[(ShardId, LogPosition)],
         out: &mut BytesMut,
     ) -> Vec<usize> {
         let (mut unchanged, mut others) = (unchanged.iter().peekable(), Vec::new());
         for &subscription in subscriptions {
             match unchanged.next_if(|(shard, _)| *shard == subscription.shard) {
-                Some(&(_, as_of)) if subscription.accepts(as_of) => self.answered(subscription, &[], as_of, out),
+                Some(&(_, as_of)) if subscription.accepts(as_of.index) => {
+                    self.note_term(subscription, as_of.term);
+                    self.answered(subscription, &[], as_of.index, out);
+                }
                 _ => {
-                    self.unanswered(subscription, false);
+                    self.unanswered(subscription);
                     others.push(subscription.slot);
                 }
             }
@@ -316,16 +329,16 @@ impl Feed {
         self.has_caught_up |= all;
         let shard = &self.slots[subscription.slot];
         if !self.has_sparse_cursor || shard.content == ShardContent::Conversations {
-            put_caught_up(out, subscription.shard, self.own.step(subscription.slot, shard.taken), all);
+            put_caught_up(out, shard.step(self.own.step(subscription.slot, shard.taken)), all);
         } else if all {
             // Position 0 keeps a shard on which the client has nothing out of its cursor.
-            put_caught_up(out, subscription.shard, LogIndex(0), all);
+            put_caught_up(out, step::encode(subscription.shard, LogPosition::default()), all);
         }
     }
 }
 
-/// Appends a `caught_up` frame, which sets the client's position in `shard`. `all` says that every shard has caught up.
-pub(super) fn put_caught_up(out: &mut BytesMut, shard: ShardId, position: LogIndex, all: bool) {
-    let caught_up = proto::CaughtUp { step: Some(convert::step(shard, position)), all };
+/// Appends a `caught_up` frame, which sets the client's position in one shard. `all` says that every shard has caught up.
+pub(super) fn put_caught_up(out: &mut BytesMut, step: proto::CursorStep, all: bool) {
+    let caught_up = proto::CaughtUp { step: Some(step), all };
     frame::encode(out, FLAG_PUSH, Operation::CaughtUp.number(), 0, &caught_up);
 }

@@ -6,8 +6,10 @@
 use std::ops::{Index, IndexMut};
 
 use logstore::id::{LogIndex, ShardId};
+use sequencer::state::{LogPosition, TermId};
 
 use super::held::BufferedLiveEntries;
+use crate::wire::{proto, step};
 
 pub(super) fn shard_in(slot: usize) -> ShardId {
     ShardId(slot as u16)
@@ -24,11 +26,13 @@ pub(super) enum DeliveryStage {
 pub(super) struct ShardFeedState {
     slot: u16,
     pub(super) taken: LogIndex,
+    /// The newest term that the client has seen.
+    pub(super) term: TermId,
     /// The index of the newest log entry from which any record was written to the client. It never decreases, and is
     /// never taken from the sync cursor that the client supplies.
     pub(super) reached: LogIndex,
     pub(super) stage: DeliveryStage,
-    pub(super) round: u32,
+    pub(super) round: u16,
     pub(super) holes: u8,
     pub(super) content: ShardContent,
 }
@@ -45,17 +49,29 @@ pub(super) enum ShardContent {
 }
 
 impl ShardFeedState {
-    /// Creates the state of a shard that has to be caught up from the client's position `taken`.
-    pub(super) fn new(shard: ShardId, taken: LogIndex) -> ShardFeedState {
+    /// Creates the state of a shard that has to be caught up from the client's position.
+    pub(super) fn new(shard: ShardId, LogPosition { index: taken, term }: LogPosition) -> ShardFeedState {
         ShardFeedState {
             slot: shard.0,
             taken,
+            term,
             reached: LogIndex(0),
             stage: DeliveryStage::Wanted,
             round: 0,
             holes: 0,
             content: if taken == LogIndex(0) { ShardContent::Nothing } else { ShardContent::Conversations },
         }
+    }
+
+    /// Forgets all that the client has. Responses to earlier subscriptions stay outdated.
+    pub(super) fn start_over(&mut self) {
+        *self = ShardFeedState { round: self.round, ..ShardFeedState::new(ShardId(self.slot), LogPosition::default()) };
+    }
+
+    /// The cursor step that resumes after the entry `index`.
+    #[inline]
+    pub(super) fn step(&self, index: LogIndex) -> proto::CursorStep {
+        step::encode(ShardId(self.slot), LogPosition { index, term: self.term })
     }
 
     pub(super) fn slot(&self) -> usize {

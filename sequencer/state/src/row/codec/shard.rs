@@ -114,6 +114,9 @@ impl StateRow for ShardRow {
         if self.own.level >= crate::Level::TENTH {
             out.field(&self.own.streams);
         }
+        if self.own.level >= crate::Level::TWELFTH {
+            out.field(&self.own.terms);
+        }
         out.field(&self.own.calls);
     }
 

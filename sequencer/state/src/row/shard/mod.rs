@@ -13,6 +13,7 @@ pub(super) mod own;
 pub(super) mod split;
 pub(super) mod streams;
 pub(super) mod table;
+pub(super) mod terms;
 pub(super) mod trimmed;
 pub(super) mod unfinished;
 

@@ -8,8 +8,8 @@ use logstore::id::{BodyHash, Bucket, HistoryId, NodeId, SeqId, ServerMsgId, Shar
 use super::split::SplitState;
 use crate::Level;
 use crate::row::{
-    ClockHistory, EncryptedFilter, Erasures, Layout, OpenCalls, OpenStreams, PlaceIndexStage, ShardTable, Trimmed,
-    Unfinished,
+    ClockHistory, EncryptedFilter, Erasures, Layout, OpenCalls, OpenStreams, PlaceIndexStage, ShardTable, Terms,
+    Trimmed, Unfinished,
 };
 
 /// The state that describes a shard itself, such as its buckets, log time and id counters.
@@ -57,6 +57,8 @@ pub struct OwnRow {
     /// The conversations that may be encrypted.
     #[doc(hidden)]
     pub encrypted: EncryptedFilter,
+    /// The latest terms of the shard's log. A child of a split continues its parent's.
+    pub terms: Terms,
     /// The storage format version (level) that the shard uses.
     pub level: Level,
     /// The shard's progress in building the place index, which lists the shards on which each user has a conversation.
@@ -97,6 +99,7 @@ impl OwnRow {
             streams: OpenStreams::default(),
             calls: OpenCalls::default(),
             encrypted: EncryptedFilter::default(),
+            terms: Terms::default(),
             level: Level::FIRST,
             place_index: PlaceIndexStage::Off,
             splits: SplitState::default(),

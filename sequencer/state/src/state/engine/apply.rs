@@ -56,6 +56,9 @@ impl ShardState {
         };
         self.skip(index);
         let mut out = Applied::new(self.own.shard, index, self.own.time);
+        if self.own.level >= Level::TWELFTH && !self.own.is_retired() {
+            out.term = self.own.terms.record(index, payload);
+        }
         debug_assert!(self.has_rows_in_memory(payload), "entry {index} needs a state row that was not prefetched");
         match checked {
             Ok(batch) if self.own.is_retired() => {

@@ -94,10 +94,10 @@ impl ExcerptRequest {
     }
 }
 
-/// Only replicas use the shard's list of calls and its filter of encrypted conversations, which can be long.
+/// Only replicas use the shard's list of calls, its filter of encrypted conversations and its terms, which can be long.
 fn without_replica_data(mut row: Row) -> Row {
     if let Row::Shard(shard) = &mut row {
-        (shard.own.calls, shard.own.encrypted) = Default::default();
+        (shard.own.calls, shard.own.encrypted, shard.own.terms) = Default::default();
     }
     row
 }

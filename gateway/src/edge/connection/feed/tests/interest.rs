@@ -4,6 +4,7 @@ use fanout::{Extras, Quote, extras};
 use hashbrown::HashMap;
 
 use super::*;
+use crate::wire::convert;
 
 /// The connected user.
 const USER: UserId = UserId(9);
@@ -28,7 +29,7 @@ fn deliver_with_extras(client: &mut TestClient, index: u64, (group, seq): (u64, 
     record::put_element(&mut bytes, &RecordHead { kind, ..record_header(group, seq, index) }, &body);
     let (conversation, end) = (ConversationId::group(group), bytes.len() as u32);
     let span = RecordSpan { conversation, seq: SeqId(seq), origin: OTHER_CONNECTION, has_extras: true, start: 0, end };
-    client.feed.entry(0, LogIndex(index), [span].iter(), &bytes, &mut client.out)
+    client.feed.entry(0, LogPosition::at(LogIndex(index)), [span].iter(), &bytes, &mut client.out)
 }
 
 #[test]
@@ -99,6 +100,7 @@ fn apply_push(known: &mut HashMap<u64, u64>, push: Push) {
         Attached(rows, _) => (rows, None),
         CaughtUp(_, step, _) => (Vec::new(), Some(step)),
         Push::Heads(heads) => (heads.into_iter().map(|(group, seq, _)| (group, seq)).collect(), None),
+        Push::CursorReset => panic!("the cursor is valid"),
     };
     for (group, seq) in told {
         let before = known.insert(group, seq);

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use fanout::service::ConversationSummary;
-use logstore::id::{BodyHash, ClientMsgId, ConversationId, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
+use logstore::id::{BodyHash, ClientMsgId, ConversationId, LogIndex, Ordinal, SeqId, ServerMsgId, TimeMs, UserId};
 use logstore::{BodyPlace, RecordHead, RecordKind};
 use prost::Message;
 use sequencer::Record;
@@ -18,6 +18,7 @@ mod order;
 mod places;
 mod round;
 mod split;
+mod terms;
 
 const THIS_CONNECTION: ConnectionId = ConnectionId(77);
 const OTHER_CONNECTION: ConnectionId = ConnectionId(78);
@@ -32,17 +33,24 @@ enum Push {
     CaughtUp(u32, u64, bool),
     /// For each conversation: its group number, its latest seq_id, and whether the user is mentioned.
     Heads(Vec<(u64, u64, bool)>),
+    CursorReset,
 }
 
 struct TestClient {
     feed: Feed,
     out: BytesMut,
+    /// The term of the entries that are delivered.
+    term: TermId,
 }
 
 impl TestClient {
     fn new(cursors: &[u64]) -> TestClient {
         let cursors: Vec<_> = cursors.iter().copied().map(LogIndex).collect();
-        TestClient { feed: Feed::at_positions(THIS_CONNECTION, &cursors, BOUNDS), out: BytesMut::new() }
+        TestClient::of(Feed::at_positions(THIS_CONNECTION, &cursors, BOUNDS))
+    }
+
+    fn of(feed: Feed) -> TestClient {
+        TestClient { feed, out: BytesMut::new(), term: TermId::UNKNOWN }
     }
 
     /// Creates a client that receives live messages from one shard, and is caught up to the log index `told`.
@@ -85,7 +93,13 @@ impl TestClient {
                 end: bytes.len() as u32,
             });
         }
-        self.feed.entry(slot, LogIndex(index), spans.iter(), &bytes, &mut self.out)
+        self.feed.entry(
+            slot,
+            LogPosition { index: LogIndex(index), term: self.term },
+            spans.iter(),
+            &bytes,
+            &mut self.out,
+        )
     }
 
     fn answer_subscription(
@@ -143,6 +157,7 @@ impl TestClient {
                         heads.iter().map(|head| (decode_group_number(&head.conversation), head.seq_id, head.mentioned));
                     Push::Heads(told.collect())
                 }
+                Operation::CursorReset => Push::CursorReset,
                 other => panic!("{other:?}"),
             });
         }

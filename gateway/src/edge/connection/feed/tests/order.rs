@@ -34,7 +34,10 @@ fn a_subscription_from_a_replica_behind_the_pushed_records_is_rejected() {
     let subscription = client.start_subscriptions()[0];
     assert_eq!(subscription.taken, LogIndex(5));
     assert_eq!([8, 9].map(|as_of| subscription.accepts(LogIndex(as_of))), [false, true]);
-    assert_eq!(client.feed.unchanged(&[subscription], &[(ShardId(0), LogIndex(5))], &mut client.out), [0]);
+    assert_eq!(
+        client.feed.unchanged(&[subscription], &[(ShardId(0), LogPosition::at(LogIndex(5)))], &mut client.out),
+        [0]
+    );
 }
 
 #[test]
@@ -43,7 +46,7 @@ fn a_replica_that_lags_for_long_does_not_make_the_connection_start_over() {
     let _ = client.deliver_entry(0, 6, &[(1, 159)]);
     let _ = client.feed.reset(0);
     let subscription = client.start_subscriptions()[0];
-    client.feed.unanswered(subscription, true);
+    client.feed.unanswered(subscription);
     assert_eq!(client.start_subscriptions()[0].taken, LogIndex(6));
 }
 

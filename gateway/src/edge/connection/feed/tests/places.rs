@@ -8,10 +8,11 @@ const HOME: usize = 2;
 impl TestClient {
     /// Creates a client that follows only its home shard so far. `steps` are the positions in its cursor.
     fn at_home(steps: &[(usize, u64)]) -> TestClient {
-        let cursor = ClientCursor::new(steps.iter().map(|&(slot, index)| (slot, LogIndex(index))).collect());
+        let cursor =
+            ClientCursor::new(steps.iter().map(|&(slot, index)| (slot, LogPosition::at(LogIndex(index)))).collect());
         let feed =
             Feed::starting_at_home(THIS_CONNECTION, ShardTable::even(SHARDS).into(), shard_in(HOME), cursor, BOUNDS);
-        TestClient { feed, out: BytesMut::new() }
+        TestClient::of(feed)
     }
 
     pub(super) fn with_sparse_cursor(mut self) -> TestClient {

@@ -183,17 +183,6 @@ fn no_entries_are_buffered_for_a_shard_before_it_is_subscribed() {
 }
 
 #[test]
-fn an_invalid_cursor_is_discarded_and_everything_is_sent() {
-    let mut client = TestClient::new(&[1_000_000]);
-    let subscription = client.start_subscriptions()[0];
-    client.feed.unanswered(subscription, true);
-    let subscription = client.start_subscriptions()[0];
-    assert_eq!(subscription.taken, LogIndex(0));
-    client.answer_subscription(subscription, 3, &[(1, 1)], &[(1, 1)]);
-    assert_eq!(client.take_pushes().pop(), Some(CaughtUp(0, 3, true)));
-}
-
-#[test]
 fn a_settings_change_during_a_subscription_causes_another_subscription() {
     let mut client = TestClient::new(&[0]);
     let subscription = client.start_subscriptions()[0];
@@ -211,7 +200,7 @@ fn a_multi_shard_subscription_makes_unchanged_shards_live_and_leaves_others_to_c
     let mut client = TestClient::new(&[5, 5, 5]);
     let subscriptions = client.start_subscriptions();
     let _ = client.deliver_entry(1, 8, &[(1, 1)]);
-    let unchanged = [(ShardId(1), LogIndex(7)), (ShardId(2), LogIndex(4))];
+    let unchanged = [(1, 7), (2, 4)].map(|(shard, index)| (ShardId(shard), LogPosition::at(LogIndex(index))));
     assert_eq!(client.feed.unchanged(&subscriptions, &unchanged, &mut client.out), [0, 2], "one answer is too old");
     assert_eq!(client.take_pushes(), [Push::Deliver(vec![(1, 1)], Some((1, 8))), Push::CaughtUp(1, 8, false)]);
     assert_eq!(client.feed.begin_round(), [0, 2]);

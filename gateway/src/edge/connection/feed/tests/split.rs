@@ -8,13 +8,13 @@ fn table(splits: usize) -> Arc<ShardTable> {
 }
 
 fn cursor(steps: &[(usize, u64)]) -> ClientCursor {
-    ClientCursor::new(steps.iter().map(|&(slot, index)| (slot, LogIndex(index))).collect())
+    ClientCursor::new(steps.iter().map(|&(slot, index)| (slot, LogPosition::at(LogIndex(index)))).collect())
 }
 
 /// A client whose home, shard 1, has listed these places.
 fn client_with_places(splits: usize, steps: &[(usize, u64)], places: &[u16]) -> TestClient {
     let feed = Feed::starting_at_home(THIS_CONNECTION, table(splits), ShardId(1), cursor(steps), BOUNDS);
-    let mut client = TestClient { feed, out: BytesMut::new() }.with_sparse_cursor();
+    let mut client = TestClient::of(feed).with_sparse_cursor();
     let home = client.only_subscription(1);
     client.answer_at_home(home, 5, Some(places));
     client
@@ -33,7 +33,7 @@ fn a_shard_continues_from_the_highest_step_of_its_ancestors_and_never_from_a_sib
 #[test]
 fn a_client_without_a_sparse_cursor_gets_its_own_step_back_for_each_retired_shard() {
     let cursor = cursor(&[(0, 7), (9, 30)]);
-    let mut client = TestClient { feed: Feed::new(THIS_CONNECTION, table(2), &cursor, BOUNDS), out: BytesMut::new() };
+    let mut client = TestClient::of(Feed::new(THIS_CONNECTION, table(2), &cursor, BOUNDS));
     client.feed.report_unfollowed_shards(&cursor, &mut client.out);
     assert_eq!(client.take_pushes(), [Push::CaughtUp(0, 7, false), Push::CaughtUp(3, 0, false)]);
     assert_eq!(subscribed(&mut client), [(1, 0), (2, 7), (4, 7), (5, 7)]);

@@ -111,6 +111,9 @@ impl Row {
                 if level >= Level::TENTH {
                     row.own.streams = f.field()?;
                 }
+                if level >= Level::TWELFTH {
+                    row.own.terms = f.field()?;
+                }
                 if level >= Level::ELEVENTH {
                     row.own.calls = f.field()?;
                 }
