@@ -68,6 +68,9 @@ pub struct TokenClaims {
     /// Minted tokens only: a number that identifies the administrator or the service key that minted the token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub minter: Option<u32>,
+    /// The cluster's [token epoch](sequencer::restore::access). Absent if no restore has ever ended its tokens.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub epoch: Option<u32>,
     /// Refresh tokens only: the secret, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

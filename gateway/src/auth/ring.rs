@@ -17,6 +17,7 @@ use super::token_proof::{ProofKeys, TOKEN_PROOF_BYTES};
 use super::verifying::{PublicKeys, RefreshBearer, TokenError, VerifyingRing};
 
 /// A node's keys for signing and verifying tokens.
+#[derive(Clone)]
 pub struct KeyRing {
     signer: Signer,
     public: PublicKeys,
@@ -37,6 +38,16 @@ impl KeyRing {
             public,
             passes: ProofKeys::derive_from(token_keys(), admin_key),
         })
+    }
+
+    /// Puts `epoch` into all tokens from now on. If there is one, tokens without it are refused.
+    pub(super) fn with_epoch(mut self, epoch: Option<u32>) -> KeyRing {
+        (self.signer.epoch, self.verifying.epoch) = (epoch, epoch);
+        self
+    }
+
+    pub(super) fn epoch(&self) -> Option<u32> {
+        self.signer.epoch
     }
 
     /// The public keys needed to verify this ring's tokens.
@@ -191,15 +202,17 @@ impl TokenSubject {
 }
 
 /// The private half of a key, which signs tokens.
+#[derive(Clone)]
 pub(super) struct Signer {
     id: String,
     key: EncodingKey,
+    epoch: Option<u32>,
 }
 
 impl Signer {
     pub fn new(file: &KeyFile) -> Result<Signer, KeyError> {
         let der = file.key.to_pkcs8_der().map_err(|_| KeyError::NotAKey { path: file.path().into() })?;
-        Ok(Signer { id: file.id(), key: EncodingKey::from_ed_der(der.as_bytes()) })
+        Ok(Signer { id: file.id(), key: EncodingKey::from_ed_der(der.as_bytes()), epoch: None })
     }
 
     pub fn sign(&self, purpose: Purpose, subject: TokenSubject, now: TimeMs, expires: TimeMs) -> String {
@@ -219,6 +232,7 @@ impl Signer {
             scope: subject.scope,
             acting_key: subject.acting_key,
             minter: subject.minter,
+            epoch: self.epoch,
             secret: subject.secret,
             branch: subject.branch,
             auth_time: Some(subject.signed_in.0 / 1000).filter(|seconds| *seconds != 0),

@@ -40,8 +40,10 @@ const BOT_ROLE_BIT: u8 = 128;
 const SERVICE_ROLE_BIT: u8 = 64;
 
 /// HMAC keys that issue and verify token proofs, one per token signing key.
+#[derive(Clone)]
 pub(super) struct ProofKeys(Vec<ProofKey>);
 
+#[derive(Clone)]
 struct ProofKey {
     /// The id of the signing key.
     id: String,

@@ -7,7 +7,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use fanout::service::{KeyGrant, Named, RefreshToken, SessionGrant};
 use fanout::{Code, RequestError};
-use logstore::id::{TimeMs, UserId};
+use logstore::id::{HistoryId, TimeMs, UserId};
+use sequencer::restore::access::token_epoch;
 use skein_protocol::service_scope::ServiceScopes;
 
 use super::access::{Claims, Issued, Tokens, Verifier};
@@ -32,8 +33,13 @@ impl NodeTokens {
 
     /// Issues and verifies tokens with `ring` from now on. Returns whether its keys differ from the previous ones.
     pub(crate) fn replace_keys(&self, ring: KeyRing) -> bool {
-        let ring = Arc::new(ring);
+        let ring = Arc::new(ring.with_epoch(self.ring.load().epoch()));
         self.ring.swap(ring.clone()).public() != ring.public()
+    }
+
+    /// Refuses the tokens that were ended by the restore which began `history`, or by an earlier one.
+    pub(crate) fn follow_history(&self, history: HistoryId) {
+        self.ring.rcu(|ring| KeyRing::clone(ring).with_epoch(token_epoch(history)));
     }
 
     fn issue_without_session(&self, account: &Named, subject: TokenSubject, lifetime_ms: u64, now: TimeMs) -> Issued {

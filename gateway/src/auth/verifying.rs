@@ -47,10 +47,13 @@ pub struct RefreshBearer {
 pub struct TokenError;
 
 /// The set of keys that verify token signatures.
+#[derive(Clone)]
 pub struct VerifyingRing {
     token_keys: Vec<TrustedKey>,
     admin_keys: Vec<TrustedKey>,
     validation: Validation,
+    /// The epoch that users' tokens must have, if any. A standalone gateway leaves that check to the core nodes.
+    pub(super) epoch: Option<u32>,
 }
 
 impl VerifyingRing {
@@ -61,6 +64,7 @@ impl VerifyingRing {
             token_keys: ring(&keys.token),
             admin_keys: ring(&keys.admin),
             validation: jwt_validation_rules(),
+            epoch: None,
         }
     }
 
@@ -104,11 +108,14 @@ impl VerifyingRing {
         })
     }
 
-    /// Checks length, type, key, signature, issuer and audience, and times, in that order, stopping at the first
+    /// Checks length, type, key, signature, issuer and audience, epoch and times, in that order, stopping at the first
     /// failure.
     fn verify(&self, token: &str, now: TimeMs, purposes: &[Purpose]) -> Result<(Purpose, TokenClaims), TokenError> {
         let (purpose, key) = self.find_verifying_key(token, purposes)?;
         let token = jsonwebtoken::decode::<TokenClaims>(token, &key.key, &self.validation).map_err(|_| TokenError)?;
+        if purpose != Purpose::Admin && self.epoch.is_some() && token.claims.epoch != self.epoch {
+            return Err(TokenError);
+        }
         // A refresh token may have been issued while the clock was ahead. Its session decides whether it is still valid.
         let now = if purpose == Purpose::Refresh { TimeMs(token.claims.iat.saturating_mul(1000)) } else { now };
         check_times(&token.claims, now)?;
@@ -193,6 +200,7 @@ fn jwt_validation_rules() -> Validation {
 }
 
 /// The public half of a key, which verifies tokens.
+#[derive(Clone)]
 struct TrustedKey {
     id: String,
     key: DecodingKey,

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use logstore::id::{HistoryId, NodeId};
 use logstore::io::private;
 use sequencer::Level;
+use sequencer::restore::access::KeptAccess;
 use serde::{Deserialize, Serialize};
 
 /// The newest data directory format that this program supports.
@@ -405,11 +406,11 @@ pub fn new_history() -> HistoryId {
     HistoryId(uuid::Uuid::now_v7().as_u128())
 }
 
-/// Generates the history id of a restored cluster. That of a trial is a UUID of version 8 instead of 7, so every node
-/// that joins it and every backup of it has the mark.
+/// Generates the history id of a cluster that is restored from `former`, and keeps `kept`. That of a trial is a UUID of
+/// version 8 instead of 7, so every node that joins it and every backup of it has the mark.
 #[doc(hidden)]
-pub fn new_restored_history(is_trial: bool) -> HistoryId {
-    let history = new_history();
+pub fn new_restored_history(former: HistoryId, kept: KeptAccess, is_trial: bool) -> HistoryId {
+    let history = kept.mark(new_history(), former);
     if is_trial {
         HistoryId(uuid::Builder::from_u128(history.0).with_version(uuid::Version::Custom).as_uuid().as_u128())
     } else {

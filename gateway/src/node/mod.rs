@@ -499,6 +499,7 @@ impl PreparedNode {
         services.find_devices_in(tails.clone());
         services.streams.push_pieces_to(&tails);
         services.calls.serve(config.calls.timeouts(), &tails);
+        self.keys.tokens.follow_history(sequencer.history());
         let is_trial = data_dir::is_trial(sequencer.history());
         if is_trial {
             tracing::warn!("{}", trial::NOTICE);

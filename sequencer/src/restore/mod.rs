@@ -9,10 +9,12 @@
 //! | `reshard` | Writes the data of a backup as a different number of shards |
 //! | [`causality`] | Checks that the restored shards' outboxes and inboxes match, and repairs them if not |
 //! | [`new_history`] | Gives restored shards their voters and a new history id |
+//! | [`access`] | Ends the sessions, tokens and keys that a restore brings back |
 //! | [`survivor`] | Recovers from a lost majority, using the replicas of the surviving nodes |
 //!
 //! All of these operations block on file I/O, so none may run on an async worker.
 
+pub mod access;
 pub mod bootstrap;
 pub mod causality;
 pub mod erasure;

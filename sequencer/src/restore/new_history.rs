@@ -2,7 +2,7 @@
 //! voters. This is the last step of a restore, and of a recovery from a lost majority.
 //!
 //! ```text
-//! inboxes repaired --> per shard: voters set, media adopted, node metadata removed, BeginHistory, Seal
+//! inboxes repaired --> per shard: voters set, media adopted, access ended, node metadata removed, BeginHistory, Seal
 //! ```
 //!
 //! Invariants:
@@ -21,6 +21,7 @@ use logstore::id::{HistoryId, MediaId, NodeId, SegmentOrdinal, ShardId};
 use logstore::io::Disk;
 use logstore::segment::BlockCache;
 
+use super::access::{self, KeptAccess};
 use super::bootstrap::{Planted, with_voters};
 use super::causality::{self, OutboxInboxMismatch};
 use super::inspect::read_newest_shard_metadata;
@@ -35,8 +36,8 @@ const PROCESS_METADATA_PREFIXES: [&str; 3] = ["node/", "core/", "gateway/"];
 const SHARED_MEDIA_STORE: NodeId = NodeId(0);
 /// The number of state rows that are read in one step of a scan.
 const ROWS_PER_SCAN: usize = 4096;
-/// Changed media rows are written to a segment once there are this many, to bound memory use.
-const CHANGED_ROWS_MAX: usize = 100_000;
+/// Changed rows are written to a segment once there are this many, to bound memory use.
+pub(super) const CHANGED_ROWS_MAX: usize = 100_000;
 const BLOCK_CACHE_BYTES: u64 = 8 << 20;
 
 /// The shards on which a new history (timeline of the cluster's data) is started.
@@ -109,8 +110,9 @@ impl Switch<'_> {
         let Switch { history, incarnation, media_holder } = *self;
         set_voters(disk, shard, voters)?;
         let mut replica = ReplayedShard::open(disk, shard)?;
-        if replica.read_state(|state| state.history()) != Some(history) {
+        if let Some(former) = replica.read_state(|state| state.history()).filter(|former| *former != history) {
             reassign_media(&mut replica, open_segments(disk, shard)?, media_holder)?;
+            access::end(&mut replica, open_segments(disk, shard)?, KeptAccess::between(former, history))?;
             remove_process_metadata(&mut replica)?;
             replica.execute(&Command::BeginHistory { history, incarnation })?;
         }

@@ -8,4 +8,5 @@ pub mod backup;
 pub mod export;
 pub mod import;
 pub mod jsonl;
+pub mod kept_access;
 pub mod log;

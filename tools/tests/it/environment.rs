@@ -39,7 +39,8 @@ fn backup_and_restore_accept_fresh_volumes_and_keys_as_kubernetes_mounts_them() 
     for (path, mode) in [(keys.clone(), 0o2770), (keys.join("token.pem"), 0o660), (keys.join("admin.pem"), 0o440)] {
         std::fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
     }
-    run_with_variables(&env, &[], &["backup", "restore", "backups", "--data-dir", "restored"], b"").done();
+    run_with_variables(&env, &[], &["backup", "restore", "--keep-sessions", "backups", "--data-dir", "restored"], b"")
+        .done();
     env.data_at(&restored);
     env.start();
     assert_eq!(env.texts(), ["kept"]);

@@ -64,7 +64,7 @@ fn extras_and_direct_pins_survive_a_kill_a_restore_and_imports_until_they_are_er
     env.save(&backups);
     env.stop();
     env.data_at(&env.path("restored"));
-    env.admin(&["backup", "restore", backups.to_str().unwrap()]);
+    env.admin(&["backup", "restore", "--keep-sessions", backups.to_str().unwrap()]);
     env.start();
     check(&env);
 

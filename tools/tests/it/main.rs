@@ -32,6 +32,7 @@ mod module_cycles;
 mod plan;
 mod removal;
 mod reports;
+mod restored_access;
 mod rooms;
 mod server;
 mod sessions;

@@ -50,7 +50,7 @@ fn reports_survive_a_kill_a_backup_and_an_export_and_lose_erased_words() {
     let (backup, export) = (node.path("backup"), node.path("all.jsonl"));
     node.save(&backup);
     let exported = node.export("all.jsonl");
-    let restore = ["backup", "restore", backup.to_str().unwrap()];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap()];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards", "3"];
     for command in [&restore[..], &import[..]] {
         let dir = tempfile::tempdir().unwrap();

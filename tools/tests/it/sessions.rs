@@ -76,7 +76,7 @@ fn a_signed_out_minted_token_stays_signed_out_after_a_restart_a_restore_and_an_i
     // The copies sign with the same key, so only their data can refuse the tokens.
     let same_key =
         vec![format!("--set=auth.token_key_file={}", gateway::config::token_key_path(&node.data()).display())];
-    let restore = ["backup", "restore", backup.to_str().unwrap()];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap()];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards", "3"];
     for (command, expected) in [(&restore[..], &left[..]), (&import[..], &[][..])] {
         let dir = tempfile::tempdir().unwrap();

@@ -169,7 +169,7 @@ fn keys_and_system_messages_survive_a_restart_a_backup_and_an_export() {
     node.kill();
     node.start();
     assert_eq!(read(&node), expected);
-    let restore = ["backup", "restore", backup.to_str().unwrap()];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap()];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards", "3"];
     for command in [&restore[..], &import[..]] {
         let dir = tempfile::tempdir().unwrap();

@@ -56,7 +56,7 @@ fn external_ids_and_foreign_hashes_survive_a_crash_a_backup_and_an_export() {
     let (backup, export) = (node.path("backup"), node.path("all.jsonl"));
     node.save(&backup);
     let exported = node.export("all.jsonl");
-    let restore = ["backup", "restore", backup.to_str().unwrap()];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap()];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards", "3"];
     for command in [&restore[..], &import[..]] {
         let dir = tempfile::tempdir().unwrap();

@@ -117,9 +117,9 @@ fn an_open_call_outlasts_a_restart_and_ends_in_a_copy() {
     node.start();
     assert_eq!([&answered, &ringing].map(|chat| text_of(&chat.at(&node.http), 1)), ["Call in progress", "Call"]);
 
-    let restore = ["backup", "restore", backup.to_str().unwrap(), "--shards=3"];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap(), "--shards=3"];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards=1"];
-    for command in [&restore, &import] {
+    for command in [&restore[..], &import[..]] {
         let dir = tempfile::tempdir().unwrap();
         node.run(&[command, &["--data-dir", dir.path().join("data").to_str().unwrap()][..]].concat()).done();
         let copy =

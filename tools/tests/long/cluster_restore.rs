@@ -32,7 +32,7 @@ impl Restore {
     pub fn new(backups: &Path, nodes: u64, replicas: Option<u8>, options: &str) -> Restore {
         let cluster = TestCluster::in_env(TestNode::unstarted(tempfile::tempdir().unwrap()));
         let replicas = replicas.map(|count| format!("--replicas {count}")).unwrap_or_default();
-        let common = format!("--restore {} {options}", backups.display());
+        let common = format!("--restore {} --keep-sessions {options}", backups.display());
         Restore { cluster, common, size: format!("--nodes {nodes} {replicas}"), nodes }
     }
 

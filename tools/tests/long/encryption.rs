@@ -27,9 +27,9 @@ fn an_encrypted_group_of_level_11_opens_on_its_device_and_with_the_recovery_key_
     node.save(&backup);
     read_and_write(&node, Store::open(fixture.path().join("ben.sqlite")).unwrap(), None);
 
-    let restore = ["backup", "restore", backup.to_str().unwrap(), "--shards=3"];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap(), "--shards=3"];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards=1"];
-    for command in [&restore, &import] {
+    for command in [&restore[..], &import[..]] {
         let dir = tempfile::tempdir().unwrap();
         node.run(&[command, &["--data-dir", dir.path().join("data").to_str().unwrap()][..]].concat()).done();
         read_and_write(&TestNode::with(dir, Vec::new()), Store::in_memory().unwrap(), Some(&key));

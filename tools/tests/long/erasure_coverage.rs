@@ -288,7 +288,9 @@ fn every_copy_of_a_users_text_is_erased_and_restoring_an_older_backup_brings_non
     for (name, shards) in [("restored", &[][..]), ("resharded", &["--shards", "3"])] {
         env.stop();
         env.data_at(&env.path(name));
-        env.admin(&[&["backup", "restore", backups.to_str().unwrap(), "--save", "1"], shards].concat());
+        env.admin(
+            &[&["backup", "restore", "--keep-sessions", backups.to_str().unwrap(), "--save", "1"], shards].concat(),
+        );
         env.admin(&["log", "verify"]);
         assert_eq!(
             scenario.locations_found_in_files(&env.data()),

@@ -40,7 +40,21 @@ impl TestNode {
     fn try_restore(&self, backups: &Path, name: &str, ms: u64) -> (CommandOutput, PathBuf) {
         let data = self.path(name);
         let [from, to] = [backups, &data].map(|path| path.to_str().unwrap());
-        (self.run(&["backup", "restore", from, "-o", "json", "--data-dir", to, "--at", &rfc3339(ms)]), data)
+        (
+            self.run(&[
+                "backup",
+                "restore",
+                "--keep-sessions",
+                from,
+                "-o",
+                "json",
+                "--data-dir",
+                to,
+                "--at",
+                &rfc3339(ms),
+            ]),
+            data,
+        )
     }
 
     /// Restores a node to a point in time, and verifies all its files.

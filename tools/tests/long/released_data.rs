@@ -157,7 +157,7 @@ fn a_node_of_level_11_keeps_imported_changes_mutes_and_held_copies() {
     assert_exports(&env, &fixture.path().join("data.jsonl"));
     let (saves, mut restored) = (fixture.path().join("saves"), unstarted_node());
     env.admin(&["backup", "save", saves.to_str().unwrap()]);
-    restored.admin(&["backup", "restore", saves.to_str().unwrap(), "--shards", "3"]);
+    restored.admin(&["backup", "restore", "--keep-sessions", saves.to_str().unwrap(), "--shards", "3"]);
     restored.start();
     assert_exports(&restored, &fixture.path().join("data.jsonl"));
     for node in [restored, env.imported(&fixture.path().join("data.jsonl"), 3)] {
@@ -374,7 +374,10 @@ fn assert_backups_restore(fixture: &Path) {
     let (backups, moment) = (fixture.join("backups"), std::fs::read_to_string(fixture.join("moment.txt")).unwrap());
     for at in [&[][..], &["--at", &moment]] {
         let mut env = unstarted_node();
-        env.admin(&[&["backup", "restore", backups.to_str().unwrap()], at, allowance_for(&backups)].concat());
+        env.admin(
+            &[&["backup", "restore", "--keep-sessions", backups.to_str().unwrap()], at, allowance_for(&backups)]
+                .concat(),
+        );
         env.start();
         assert_exports(&env, &fixture.join("saved.jsonl"));
         assert_recorded_responses(&env, fixture, WRITE_ROUNDS_IN_BACKUPS, &[]);
@@ -394,8 +397,12 @@ fn assert_backups_reshard(name: &str, layout: &str, counts: &[&str]) {
     for (place, count) in counts.iter().enumerate() {
         let (mut env, at) = (unstarted_node(), if place == 1 { &["--at", &moment][..] } else { &[] });
         env.admin(
-            &[&["backup", "restore", backups.to_str().unwrap(), "--shards", count], at, allowance_for(&backups)]
-                .concat(),
+            &[
+                &["backup", "restore", "--keep-sessions", backups.to_str().unwrap(), "--shards", count],
+                at,
+                allowance_for(&backups),
+            ]
+            .concat(),
         );
         expect_slots_of(&ShardTable::even(count.parse().unwrap()), fixture);
         env.admin(&["log", "verify", "--deep"]);
@@ -421,8 +428,8 @@ fn assert_fixture_exports_can_be_imported(fixture: &Path) {
     for export in ["saved.jsonl", "native"] {
         let mut env = unstarted_node();
         let input = fixture.join(export);
-        let allowance = if input.is_dir() { allowance_for(&input) } else { &[] };
-        env.admin(&[&["import", input.to_str().unwrap(), "--dev", "--shards", "2"], allowance].concat());
+        let flags = if input.is_dir() { [allowance_for(&input), &["--keep-keys"]].concat() } else { Vec::new() };
+        env.admin(&[&["import", input.to_str().unwrap(), "--dev", "--shards", "2"], &flags[..]].concat());
         env.start();
         if input.join("media").exists() {
             assert_attachments(&env, fixture, WRITE_ROUNDS_IN_BACKUPS);

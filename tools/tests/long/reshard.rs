@@ -18,8 +18,13 @@ journal.file_bytes = "4MiB"
 pub fn restart_with_shards(node: &mut TestNode, shards: u16) {
     node.stop();
     node.data_at(&node.path(&format!("data-{shards}")));
-    let restored =
-        node.admin(&["backup", "restore", node.path("backups").to_str().unwrap(), &format!("--shards={shards}")]);
+    let restored = node.admin(&[
+        "backup",
+        "restore",
+        "--keep-sessions",
+        node.path("backups").to_str().unwrap(),
+        &format!("--shards={shards}"),
+    ]);
     assert_eq!(restored[0]["shards"], shards);
     node.admin(&["log", "verify", "--deep"]);
     node.start();

@@ -16,7 +16,7 @@ const CLAIM: &str = "skein-claim";
 fn copy_of(original: &TestNode, more: &[&str]) -> TestNode {
     let (backups, mut copy) = (original.path("backups"), TestNode::unstarted(tempfile::tempdir().unwrap()));
     original.save(&backups);
-    copy.admin(&[&["backup", "restore", backups.to_str().unwrap()], more].concat());
+    copy.admin(&[&["backup", "restore", "--keep-sessions", backups.to_str().unwrap()], more].concat());
     copy.server_args.clone_from(&original.server_args);
     copy
 }

@@ -105,7 +105,7 @@ fn a_backup_has_the_format_of_its_level_and_restores_at_that_level() {
     assert_eq!((backup_format_version(&backups, 1), backup_format_version(&backups, 2)), (json!(2), json!(NEWEST + 1)));
     for (save, level) in [("1", 1), ("2", NEWEST)] {
         let mut restored = TestNode::unstarted(tempfile::tempdir().unwrap());
-        restored.admin(&["backup", "restore", backups.to_str().unwrap(), "--save", save]);
+        restored.admin(&["backup", "restore", "--keep-sessions", backups.to_str().unwrap(), "--save", save]);
         assert_eq!(directory_level(&restored.data()), level);
         restored.start();
         assert_eq!(reported_format_level(&restored), level);

@@ -255,7 +255,16 @@ impl TestNode {
     pub fn restore(&self, backups: &Path, more: &[&str]) -> (TestNode, Value) {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join("data");
-        let args = ["backup", "restore", backups.to_str().unwrap(), "-o", "json", "--data-dir", data.to_str().unwrap()];
+        let args = [
+            "backup",
+            "restore",
+            "--keep-sessions",
+            backups.to_str().unwrap(),
+            "-o",
+            "json",
+            "--data-dir",
+            data.to_str().unwrap(),
+        ];
         let restored = self.run(&[&args, more].concat()).done().json().remove(0);
         (TestNode::with(dir, Vec::new()), restored)
     }

@@ -40,6 +40,9 @@ class Api:
     def login(self, name: str) -> Json:
         return self.post("account.login", {"name": name, "password": PASSWORD})
 
+    def sign_in_again(self) -> None:
+        self.tokens = {name: self.login(name) for name in self.tokens}
+
     def call(self, name: str, operation: str, body: Json) -> Json:
         """Runs an operation as a user."""
         self.user_id(name)

@@ -114,13 +114,25 @@ class Cluster:
         source = ("--data-dir", str(node.data), "--server", f"127.0.0.1:{node.tcp_port}")
         self.server.run_command("backup", "save", self.directory / "backup", *source)
 
-    def restore(self) -> None:
+    def restore(self, *options: str) -> None:
         node = self.nodes[0]
         node.end(signal.SIGKILL)
         restored = node.data.with_name(f"{node.data.name}-restored")
-        self.server.run_command("backup", "restore", self.directory / "backup", "--data-dir", restored)
+        self.server.run_command("backup", "restore", self.directory / "backup", "--data-dir", restored, *options)
         shutil.copytree(node.data / "keys", restored / "keys", dirs_exist_ok=True)
         node.data = restored
+        node.start()
+
+    def copy_disk(self) -> None:
+        node = self.nodes[0]
+        node.end(signal.SIGKILL)
+        shutil.copytree(node.data, self.directory / "old-disk")
+        node.start()
+
+    def start_from_old_disk(self) -> None:
+        node = self.nodes[0]
+        node.end(signal.SIGKILL)
+        node.data = self.directory / "old-disk"
         node.start()
 
     def http_url(self) -> str:

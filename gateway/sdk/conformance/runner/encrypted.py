@@ -168,7 +168,7 @@ class Run:
         self.saved = list(self.members)
 
     def restore(self) -> None:
-        self.cluster.restore()
+        self.cluster.restore("--keep-sessions")
         for member in self.members:
             if member not in self.saved:
                 self.enroll(member)

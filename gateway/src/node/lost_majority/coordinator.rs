@@ -4,6 +4,7 @@
 use logstore::id::NodeId;
 use sequencer::Error;
 use sequencer::cluster::PLACED_NODES_MAX;
+use sequencer::restore::access::KeptAccess;
 use sequencer::restore::survivor::in_place::{Plan, Proposal, Recovery};
 use tokio::runtime::{Builder, Runtime};
 
@@ -46,7 +47,7 @@ impl ClusterRecovery {
     }
 
     /// Plans the recovery, and finds out what may be lost. Changes nothing.
-    pub fn propose(&self) -> Result<Proposal, StartError> {
+    pub fn propose(&self, kept: KeptAccess) -> Result<Proposal, StartError> {
         let mut proposal = self.recovery.propose(new_history()).map_err(|error| match error {
             Error::NoSurvivingReplica { first, count } => StartError::new(
                 format!("none of these nodes has a replica of shard {first} ({count} shards are missing in all)"),
@@ -54,7 +55,8 @@ impl ClusterRecovery {
             ),
             error => StartError::new(error.to_string(), UNCHANGED),
         })?;
-        proposal.plan.history = new_restored_history(is_trial(proposal.plan.former_history));
+        let former = proposal.plan.former_history;
+        proposal.plan.history = new_restored_history(former, kept, is_trial(former));
         if proposal.plan.replicas.is_none() && proposal.plan.members.len() > NODES_MAX {
             let what = format!("a cluster without a replica count has at most {NODES_MAX} nodes");
             return Err(StartError::new(what, UNCHANGED));

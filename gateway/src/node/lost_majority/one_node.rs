@@ -7,6 +7,7 @@ use std::sync::Arc;
 use logstore::id::{HistoryId, NodeId};
 use logstore::io::Disk;
 use sequencer::ClusterNode;
+use sequencer::restore::access::KeptAccess;
 use sequencer::restore::survivor::{self, SurvivorReport};
 
 use super::directory::{
@@ -95,7 +96,8 @@ impl Survivor {
 
     /// Makes this node the only node of a new cluster, with the same node id. Any data that only the lost nodes had is
     /// lost. Call [`Survivor::inspect`] first, because a failed recovery leaves a directory in which no node can start.
-    pub fn recover(self, now: &str) -> Result<ClusterFile, StartError> {
+    /// An interrupted recovery ignores `kept`.
+    pub fn recover(self, kept: KeptAccess, now: &str) -> Result<ClusterFile, StartError> {
         let Survivor { config, held, others } = self;
         let old = held.identity().clone();
         drop(held);
@@ -104,7 +106,7 @@ impl Survivor {
         if lock.known_identity()?.as_ref() != Some(&old) {
             return Err(StartError::new(format!("another process has changed {}", dir.display()), "try again"));
         }
-        let (history, key, other_dirs) = load_or_create_recovery_file(dir, &others, old.history)?;
+        let (history, key, other_dirs) = load_or_create_recovery_file(dir, &others, old.history, kept)?;
         // The identity is written last: if it is already the new one, every shard has been copied.
         let needed = other_dirs.iter().filter(|_| old.history != history);
         let others = needed.map(|dir| OtherSurvivor::open(dir, old.history)).collect::<Result<Vec<_>, _>>()?;
@@ -151,11 +153,12 @@ fn load_or_create_recovery_file(
     dir: &Path,
     others: &[OtherSurvivor],
     former: HistoryId,
+    kept: KeptAccess,
 ) -> Result<(HistoryId, u128, Vec<PathBuf>), StartError> {
     if RecoveryFile::read(dir)?.is_none() {
         let hex = |number: u128| format!("{number:032x}");
         let with = others.iter().map(|other| other.dir.clone()).collect();
-        let history = hex(new_restored_history(is_trial(former)).0);
+        let history = hex(new_restored_history(former, kept, is_trial(former)).0);
         RecoveryFile::OneNode { history, key: hex(rand::random()), with }.write(dir)?;
     }
     let Some(RecoveryFile::OneNode { history, key, with }) = RecoveryFile::read(dir)? else {

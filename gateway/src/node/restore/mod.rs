@@ -24,6 +24,7 @@ use futures::future::BoxFuture;
 use logstore::id::{HistoryId, MediaId, NodeId, ShardId};
 use logstore::io::volume;
 use sequencer::cluster::FoundingPlacement;
+use sequencer::restore::access::KeptAccess;
 use sequencer::{FounderPolicy, JoinRequest, Joined, Level, PeerTls, Register, ShardTable};
 use tokio::time::sleep;
 
@@ -60,6 +61,7 @@ pub struct Backup {
     pub description: String,
     pub history: HistoryId,
     pub is_trial: bool,
+    pub kept: KeptAccess,
     pub level: Level,
     /// The shards of the new cluster.
     pub table: ShardTable,
@@ -181,7 +183,7 @@ impl Founder<'_> {
             return Ok(stored);
         }
         let mut plan = ClusterFile::plan(self.backup.table.founders(), &[own_address(self.config)?]);
-        plan.cluster = new_restored_history(self.backup.is_trial);
+        plan.cluster = new_restored_history(self.backup.history, self.backup.kept, self.backup.is_trial);
         let founding = Bootstrap { wanted, level: self.level(placement.as_ref()) };
         bootstrap::write_founding_files(self.dir.path(), &plan, founding, placement.as_ref())?;
         Ok((plan, founding))

@@ -10,6 +10,7 @@ use clap::Args as ClapArgs;
 use gateway::config::Config;
 use gateway::node::{ClusterRecovery, Survivor};
 use logstore::id::{NodeId, TimeMs};
+use sequencer::restore::access::KeptAccess;
 use sequencer::restore::survivor::in_place::{Plan, Proposal};
 use sequencer::restore::survivor::{LogEnd, SurvivorReport};
 use serde::Serialize;
@@ -20,6 +21,7 @@ use crate::common::output::{Printer, Row, escape_controls};
 use crate::common::runtime::block_on;
 use crate::common::stdin::TypedLines;
 use crate::common::time::log_time;
+use crate::data::kept_access::{self, KeptAccessArgs};
 
 /// Arguments of `skein cluster recover`.
 #[derive(ClapArgs)]
@@ -42,6 +44,8 @@ pub struct Args {
     /// is not changed.
     #[arg(long, value_name = "DIR")]
     with: Vec<PathBuf>,
+    #[command(flatten)]
+    access: KeptAccessArgs,
     #[command(flatten)]
     sources: SourceArgs,
 }
@@ -118,7 +122,7 @@ fn in_place(args: &Args, config: &Config, printer: &mut Printer) -> Outcome {
         eprintln!("skein: continuing the interrupted recovery");
         return carry_out(&recovery, plan);
     }
-    let proposal = recovery.propose()?;
+    let proposal = recovery.propose(args.access.kept())?;
     let Proposal { plan, report, is_needed, .. } = &proposal;
     printer.list(&report.logs.iter().map(|log| LogRow::new(log, plan.voters_of(log.shard))).collect::<Vec<_>>())?;
     if !is_needed {
@@ -142,6 +146,7 @@ fn carry_out(recovery: &ClusterRecovery, plan: &Plan) -> Outcome {
         "skein: recovered as cluster {:032x}, whose nodes are now starting; leave out --recover at their next start",
         plan.history.0
     );
+    kept_access::report(KeptAccess::between(plan.former_history, plan.history));
     Ok(())
 }
 
@@ -153,7 +158,7 @@ fn onto_one_node(args: &Args, config: &Config, printer: &mut Printer) -> Outcome
             return Err(anyhow!("the recovery of node {node} was interrupted; run it again without --dry-run").into());
         }
         eprintln!("skein: continuing the interrupted recovery of node {node}");
-        return recover(survivor);
+        return recover(survivor, args.access.kept());
     }
     args.with.iter().try_for_each(|dir| survivor.add_directory(dir))?;
     let report = survivor.inspect()?;
@@ -169,17 +174,19 @@ fn onto_one_node(args: &Args, config: &Config, printer: &mut Printer) -> Outcome
         return Ok(());
     }
     block_on(require_confirmation(&[node]))?;
-    recover(survivor)
+    recover(survivor, args.access.kept())
 }
 
-fn recover(survivor: Survivor) -> Outcome {
-    let cluster = survivor.recover(&humantime::format_rfc3339_seconds(SystemTime::now()).to_string())?;
+fn recover(survivor: Survivor, kept: KeptAccess) -> Outcome {
+    let former = survivor.identity().history;
+    let cluster = survivor.recover(kept, &humantime::format_rfc3339_seconds(SystemTime::now()).to_string())?;
     let (history, own) = (cluster.cluster.0, &cluster.nodes[0]);
     eprintln!(
         "skein: node {} is now the only node of cluster {history:032x}; next, start it, and each other node on an \
          empty data directory with --join {}",
         own.node, own.address
     );
+    kept_access::report(KeptAccess::between(former, cluster.cluster));
     Ok(())
 }
 
@@ -221,6 +228,7 @@ fn describe_losses(media_node: NodeId, report: &SurvivorReport) -> String {
         )
     }));
     lines.push("- Every device must discard its local copy and sync again.".to_owned());
+    lines.push("- All sessions, tokens and keys end, except with --keep-sessions or --keep-keys.".to_owned());
     lines.push(format!(
         "- No other node can return with its data. Media files in other nodes' directories are lost unless you copy \
          them to node {media_node}."

@@ -32,7 +32,11 @@ impl RestoreArgs {
     /// Opens the backup, unless there is nothing to restore. Do not call this, or drop its result, on an async worker.
     pub fn open(&self, config: &Config) -> Result<Option<(Role, Backup)>, Failure> {
         let Some(path) = &self.restore else {
-            let stray = || Failure::Usage("--save, --at, --shards and --trial require --restore".into());
+            let stray = || {
+                Failure::Usage(
+                    "--save, --at, --shards, --trial, --keep-sessions and --keep-keys require --restore".into(),
+                )
+            };
             return (self.selection == Selection::default()).then_some(None).ok_or_else(stray);
         };
         let role = self.role(config).map_err(|why| Failure::Usage(why.into()))?;
@@ -69,6 +73,7 @@ fn backup_of(source: Source, request: String, config: &Config) -> anyhow::Result
         description: source.describe()?,
         history: source.save.history_id()?,
         is_trial: source.is_trial,
+        kept: source.kept,
         level: source.level,
         table: source.table.clone(),
         write_share: Arc::new(move |share: &Share| {

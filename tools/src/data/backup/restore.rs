@@ -23,6 +23,7 @@ use super::share::{self, Restored};
 use super::source::{Selection, Source};
 use crate::common::exit::Outcome;
 use crate::common::output::{Printer, Row, warn_if_exposed};
+use crate::data::kept_access;
 
 /// Id of the restored node, which is the only Raft voter of every shard.
 const RESTORED_NODE_ID: NodeId = NodeId(1);
@@ -108,6 +109,7 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
     let media_dir =
         args.media_dir.or(cluster.as_ref().map(media_dir_of)).unwrap_or_else(|| args.data_dir.join("media"));
     let (history, laid_out) = create_data_dir(&source, &args.data_dir, &media_dir)?;
+    kept_access::report(source.kept);
     if let Some(config) = &cluster {
         convert_restored_node_to_cluster(config)?;
     }
@@ -178,7 +180,8 @@ fn create_data_dir(source: &Source, data_dir: &Path, media_dir: &Path) -> anyhow
     let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
     let dir = NewDataDir::begin(data_dir, &owner_of_this_process(([127, 0, 0, 1], 0).into(), &now))?;
     warn_if_exposed(data_dir);
-    let (node, history) = (RESTORED_NODE_ID, data_dir::new_restored_history(source.is_trial));
+    let node = RESTORED_NODE_ID;
+    let history = data_dir::new_restored_history(source.save.history_id()?, source.kept, source.is_trial);
     let restored = share::write(source, &Share::whole(history, node, &source.table), data_dir, media_dir)?;
     let (restored_from, level) = (Some(source.save.history_id()?), sealed_level(&logstore::io::read_only(data_dir)));
     dir.finish_as(Identity { node, history, dev: source.save.dev, created: now, restored_from, key: None, level })?;

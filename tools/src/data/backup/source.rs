@@ -9,6 +9,7 @@ use clap::Args as ClapArgs;
 use logstore::SegmentSet;
 use logstore::id::TimeMs;
 use sequencer::erased_again::Erased;
+use sequencer::restore::access::KeptAccess;
 use sequencer::restore::reshard::Resharding;
 use sequencer::restore::sealed_metadata_of;
 use sequencer::state::OwnRow;
@@ -19,6 +20,7 @@ use super::erased::KnownErasures;
 use super::metadata::Save;
 use super::restore_point::RestorePoint;
 use super::store::{Store, with_remedy};
+use crate::data::kept_access::{self, KeptAccessArgs};
 
 /// The options that choose what is restored.
 #[derive(ClapArgs, Default, PartialEq)]
@@ -35,6 +37,8 @@ pub(super) struct Selection {
     /// Restore a copy for testing, which sends no webhook or push notification, and deletes nothing from an S3 store
     #[arg(long)]
     trial: bool,
+    #[command(flatten)]
+    access: KeptAccessArgs,
 }
 
 /// A backup that is about to be restored.
@@ -51,6 +55,7 @@ pub(super) struct Source {
     pub(super) changes_shards: bool,
     pub(super) level: Level,
     pub(super) is_trial: bool,
+    pub(super) kept: KeptAccess,
 }
 
 impl Selection {
@@ -61,6 +66,7 @@ impl Selection {
             self.time().map(|at| format!(" --at {}", crate::common::time::log_time(at))),
             self.shards.map(|shards| format!(" --shards {shards}")),
             self.trial.then(|| " --trial".into()),
+            Some(kept_access::option_for(self.access.kept()).into()),
         ];
         format!("{}{}", path.display(), options.into_iter().flatten().collect::<String>())
     }
@@ -91,7 +97,8 @@ impl Source {
         let level = rows.iter().map(|own| own.level).max().unwrap_or_default();
         let new_table = selection.shards.map(ShardTable::even).filter(|new| *new != table);
         let (changes_shards, table) = (new_table.is_some(), new_table.unwrap_or(table));
-        let source = Source { store, save, sets, moment, known, table, changes_shards, level, is_trial };
+        let kept = selection.access.kept();
+        let source = Source { store, save, sets, moment, known, table, changes_shards, level, is_trial, kept };
         if source.moment.is_none() {
             source.plan_resharding(&source.sets)?;
         }
@@ -120,7 +127,9 @@ impl Source {
             hasher.update(&user.0.to_le_bytes()).update(&asked.0.to_le_bytes());
         }
         let at = self.moment.as_ref().map(|moment| format!(" up to {}", crate::common::time::log_time(moment.at)));
-        let at = at.unwrap_or_default() + if self.is_trial { " as a trial" } else { "" };
+        let at = at.unwrap_or_default()
+            + if self.is_trial { " as a trial" } else { "" }
+            + kept_access::option_for(self.kept);
         let (shards, erased) = (self.table.live_count(), erased.len());
         let (hash, version) = (hasher.finalize().to_hex(), env!("CARGO_PKG_VERSION"));
         Ok(format!(

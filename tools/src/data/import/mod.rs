@@ -24,9 +24,10 @@ use gateway::config::{self, Config, Sources};
 use gateway::data_dir::owner_of_this_process;
 use gateway::new_data_dir::{NewDataDir, new_history};
 use logstore::JournalOptions;
-use logstore::id::{NodeId, TimeMs};
+use logstore::id::{HistoryId, NodeId, TimeMs};
 use logstore::io::Disk;
 use sequencer::founding::{self, NewShards};
+use sequencer::restore::access::{self, KeptAccess};
 use serde::Serialize;
 
 use crate::common::admin::AdminArgs;
@@ -38,6 +39,7 @@ use crate::data::backup::erased::KnownErasures;
 use crate::data::backup::media::{ExportFolder, MissingMedia};
 use crate::data::backup::store::Store;
 use crate::data::jsonl::verify::VerifiedExportSummary;
+use crate::data::kept_access::{self, KeptAccessArgs};
 
 mod files;
 mod fill;
@@ -114,7 +116,25 @@ pub struct Args {
     #[command(flatten)]
     missing: MissingMedia,
     #[command(flatten)]
+    access: KeptAccessArgs,
+    #[command(flatten)]
     plain: plain::PlainArgs,
+}
+
+impl Args {
+    /// Whether the import is a restore, which can bring back access that was ended since.
+    fn restores_backup(&self) -> bool {
+        matches!(self.from, InputFormat::Skein) && self.path.is_dir() && !self.live
+    }
+
+    /// Returns the history id of the new data directory, and the access that it keeps.
+    fn new_history(&self) -> anyhow::Result<(HistoryId, KeptAccess)> {
+        if !self.restores_backup() {
+            return Ok((new_history(), KeptAccess::Everything));
+        }
+        let (former, kept) = (Catalog::load(&Store::at(&self.path))?.choose(None)?.history_id()?, self.access.kept());
+        Ok((kept.mark(new_history(), former), kept))
+    }
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -152,6 +172,9 @@ impl Row for ImportSummary {
 
 /// Runs `skein import`.
 pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
+    if args.access != KeptAccessArgs::default() && !args.restores_backup() {
+        return Err(Failure::Usage("--keep-sessions and --keep-keys need a backup directory, and no --live".into()));
+    }
     match args.from {
         InputFormat::Skein => import_export(args, globals),
         InputFormat::Plain | InputFormat::Slack => import_plain(args, globals),
@@ -159,7 +182,7 @@ pub fn run(args: Args, globals: &GlobalOptions) -> Outcome {
 }
 
 fn import_plain(args: Args, globals: &GlobalOptions) -> Outcome {
-    let Args { path, from, data_dir, live, abort, admin_key, shards, dev, erasures, dry_run, missing: _, plain } = args;
+    let Args { path, from, data_dir, live, abort, admin_key, shards, dev, erasures, dry_run, plain, .. } = args;
     if abort || erasures.is_some() {
         return Err(Failure::Usage("--abort and --erasures cannot be used with --from plain or slack".into()));
     }
@@ -210,7 +233,7 @@ fn import_export(mut args: Args, globals: &GlobalOptions) -> Outcome {
         true => String::new(),
         false => {
             let export = Export { input: &mut input, verified: &verified, erased: &erased, bytes: bytes.as_ref() };
-            create_data_dir(&data_dir, args.dev, shards, export).with_context(|| name)?
+            create_data_dir(&data_dir, &args, shards, export).with_context(|| name)?
         }
     };
     let VerifiedExportSummary { end, .. } = verified;
@@ -274,7 +297,7 @@ struct Export<'a> {
 /// Creates the data directory and returns its history id.
 fn create_data_dir(
     data_dir: &Path,
-    dev: bool,
+    args: &Args,
     shards: u16,
     Export { input, verified, erased, bytes }: Export<'_>,
 ) -> Result<String, anyhow::Error> {
@@ -282,7 +305,7 @@ fn create_data_dir(
     let owner = owner_of_this_process(([127, 0, 0, 1], 0).into(), &now);
     let dir = NewDataDir::begin(data_dir, &owner)?;
     crate::common::output::warn_if_exposed(data_dir);
-    let (disk, node, history) = (logstore::io::real(dir.path()), NodeId(1), new_history());
+    let (disk, node, (history, kept)) = (logstore::io::real(dir.path()), NodeId(1), args.new_history()?);
     let clock = TimeMs(crate::common::time::now_ms());
     let new = NewShards {
         node,
@@ -305,11 +328,13 @@ fn create_data_dir(
     if let Some(bytes) = bytes {
         files.copy_bytes(bytes, &dir.path().join("media"))?;
     }
+    let planted = access::end_on_new_shards(&disk, planted, kept)?;
+    kept_access::report(kept);
     create_journal(&disk, node, &planted)?;
     let identity = gateway::data_dir::Identity {
         node,
         history,
-        dev,
+        dev: args.dev,
         created: now,
         restored_from: None,
         key: None,

@@ -94,7 +94,7 @@ fn data_with_64_shards_converts_grows_and_restores_without_a_setting() {
     assert_memory_is_planned_for_64_shards(&cluster, 2);
 
     let (config, restored) = (founder_config(&mut cluster), cluster.data(3));
-    let restore = ["backup", "restore", backups.to_str().unwrap(), "--cluster-config", &config];
+    let restore = ["backup", "restore", "--keep-sessions", backups.to_str().unwrap(), "--cluster-config", &config];
     cluster.env.run(&[&restore[..], &["--data-dir", restored.to_str().unwrap()]].concat()).done();
     assert_eq!(ClusterFile::read(&restored).unwrap().unwrap().shards, 64);
 }

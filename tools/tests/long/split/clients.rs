@@ -93,7 +93,7 @@ fn clients_miss_nothing_through_two_splits_whether_connected_or_offline() {
 fn restore_onto_one_node(cluster: &TestNode) -> TestNode {
     let (mut node, backups) = (TestNode::unstarted(tempfile::tempdir().unwrap()), cluster.path("backups"));
     cluster.save(&backups);
-    node.admin(&["backup", "restore", backups.to_str().unwrap()]);
+    node.admin(&["backup", "restore", "--keep-sessions", backups.to_str().unwrap()]);
     node.start();
     node
 }

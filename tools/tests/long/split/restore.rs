@@ -45,7 +45,8 @@ fn saves_during_splits_restore_onto_one_node_and_onto_many() {
 
 fn restore(backups: &Path, save: &Value, dir: &Path) -> Value {
     let [backups, dir] = [backups, dir].map(|path| path.to_str().unwrap());
-    let args = ["backup", "restore", backups, "--save", &save.to_string(), "--data-dir", dir, "-o", "json"];
+    let args =
+        ["backup", "restore", "--keep-sessions", backups, "--save", &save.to_string(), "--data-dir", dir, "-o", "json"];
     let output = empty_cluster().env.run(&args).done();
     assert!(!output.stderr_text().contains("consistent"), "{output}");
     output.json().remove(0)

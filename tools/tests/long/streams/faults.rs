@@ -35,9 +35,9 @@ fn after_a_restart_a_stream_resumes_or_ends_and_in_a_copy_it_ends() {
         [json!([INTERRUPTED, "…"]), json!([FINISHED, "one two"])]
     );
 
-    let restore = ["backup", "restore", backup.to_str().unwrap(), "--shards=3"];
+    let restore = ["backup", "restore", "--keep-sessions", backup.to_str().unwrap(), "--shards=3"];
     let import = ["import", export.to_str().unwrap(), "--dev", "--shards=1"];
-    for (command, edits) in [(&restore[..3], json!(1)), (&restore[..], json!(1)), (&import[..], json!(null))] {
+    for (command, edits) in [(&restore[..4], json!(1)), (&restore[..], json!(1)), (&import[..], json!(null))] {
         let dir = tempfile::tempdir().unwrap();
         node.run(&[command, &["--data-dir", dir.path().join("data").to_str().unwrap()]].concat()).done();
         let copy = TestNode::with(dir, vec![SHORT_IDLE.into()]);

@@ -49,6 +49,22 @@ def back_up(world: World) -> None:
 @step(r"restore the backup")
 def restore_backup(world: World) -> None:
     world.cluster.restore()
+    world.api.sign_in_again()
+
+
+@step(r"restore the backup with its sessions")
+def restore_backup_with_sessions(world: World) -> None:
+    world.cluster.restore("--keep-sessions")
+
+
+@step(r"copy the disk")
+def copy_disk(world: World) -> None:
+    world.cluster.copy_disk()
+
+
+@step(r"start from the copy of the disk")
+def start_from_old_disk(world: World) -> None:
+    world.cluster.start_from_old_disk()
 
 
 @step(r"damage the history of (\w+)")

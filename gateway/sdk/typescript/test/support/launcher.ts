@@ -57,7 +57,7 @@ export class NodeProcess {
     return async () => {
       await this.kill();
       this.directory = `${saved}-restored`;
-      this.runAsAdmin(["backup", "restore", backup]);
+      this.runAsAdmin(["backup", "restore", backup, "--keep-sessions"]);
       await cp(join(saved, "keys"), join(this.directory, "keys"), { recursive: true });
       await rm(saved, { recursive: true });
       await this.start();

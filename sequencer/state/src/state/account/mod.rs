@@ -17,6 +17,7 @@ mod blocked_bots;
 mod external_id;
 mod last_seen;
 pub(super) mod redaction;
+mod restore;
 mod session;
 mod update;
 
