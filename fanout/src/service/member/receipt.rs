@@ -7,9 +7,8 @@
 //! - A buffered cursor (a user's delivered or read position) never points past the newest record that the user can see.
 //! - Only the highest of several updates to a cursor is kept, so the buffer is bounded by the number of members with a
 //!   pending update rather than by the number of updates.
-//! - A cursor update is acknowledged once it is stored, so the user's next read on any node includes it. The exception
-//!   is a node that has lost contact with the shard's leader: it acknowledges a buffered update, and stores it when the
-//!   leader is back.
+//! - A cursor update is acknowledged once it is stored, so the user's next read on any node includes it. One that is
+//!   refused for the moment stays in the buffer, so it may still be stored.
 //! - Each shard has one batch of cursor updates in flight. The pause after a batch grows with its size, up to 25 ms,
 //!   so the more receipts arrive, the more of them are merged.
 //! - The updates that wait in the buffer of a retired shard are stored on its children.
@@ -17,8 +16,8 @@
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use hashbrown::HashMap;
-use logstore::id::{ConversationId, Ordinal, SeqId, ShardId, UserId};
+use hashbrown::{HashMap, HashSet};
+use logstore::id::{ConversationId, SeqId, ShardId, UserId};
 use parking_lot::Mutex;
 use sequencer::state::StateView;
 use sequencer::{Command, CursorMove, CursorMoved, ProposalError, ShardHandle, ShardScale, ShardTable};
@@ -28,7 +27,7 @@ use tokio::time::Instant;
 
 use super::readers::{self, ReadersPage, ReadersQuery};
 use super::receipt_check::{self, BufferedCursors, CheckedCursorUpdate, CursorKind, ordinal_at};
-use super::receipt_waiters::{PendingRequest, Refusals, Waiters};
+use super::receipt_waiters::{MemberKey, PendingRequest, Refusals, Waiters};
 use crate::scheduling::concurrent::run_concurrently;
 use crate::service::push::badge::BadgeTracker;
 use crate::service::push::retraction::Retractions;
@@ -106,9 +105,6 @@ struct Update {
     conversation: ConversationId,
     checked: CheckedCursorUpdate,
 }
-
-/// A member of a conversation.
-type MemberKey = (ConversationId, UserId);
 
 impl Receipts {
     /// Starts the tasks that replicate receipts through the Raft log. They end when the last `Receipts` handle is
@@ -282,8 +278,9 @@ impl ReceiptsInner {
     /// the next batch is due. Cursors that the shard cannot accept now are kept for the next batch.
     async fn store_batch(&self, buffer: &CursorBuffer) -> Instant {
         let (sequencer, shard, pending) = (&self.core.sequencer, self.core.shard(buffer.shard), &buffer.pending);
-        let (cursors, batch) = pending.lock().take_batch();
+        let (mut cursors, batch) = pending.lock().take_batch();
         let (began, mut stored) = (Instant::now(), Ok(()));
+        let left_out = load_read_ordinals(&self.core, &mut cursors).await;
         for chunk in cursors.chunks(CURSOR_UPDATES_PER_COMMAND) {
             if stored.is_ok() {
                 stored = sequencer.across_splits(|| self.store_on_owners(shard, chunk)).await;
@@ -293,12 +290,14 @@ impl ReceiptsInner {
                 pending.lock().requeue_cursors(chunk);
             }
         }
-        let outcome = match stored {
-            Err(ProposalError::NotLeading) if has_lost_leader(shard) => Ok(()),
-            stored => stored.map_err(RequestError::from),
-        };
+        let outcome = stored.map_err(RequestError::from);
         let waiters = pending.lock().waiters.take_batch(batch);
-        waiters.into_iter().for_each(|waiter| waiter.complete(&outcome));
+        for waiter in waiters {
+            match left_out.contains(&waiter.member) {
+                true => waiter.complete(&outcome.clone().and(Err(unreadable_record_error()))),
+                false => waiter.complete(&outcome),
+            }
+        }
         match stored {
             Ok(()) => began + pause_after_batch(cursors.len(), sequencer.handles().len()),
             Err(_) => Instant::now() + RETRY_AFTER,
@@ -323,10 +322,7 @@ impl ReceiptsInner {
 
     async fn store(&self, shard: &ShardHandle, cursors: &[(MemberKey, BufferedCursors)]) -> Result<(), ProposalError> {
         let before = self.read_and_notified(shard, cursors).await;
-        let mut moves = Vec::with_capacity(cursors.len());
-        for &(reader, noted) in cursors {
-            moves.push(build_cursor_update(&self.core, reader, noted).await);
-        }
+        let moves = cursors.iter().map(build_cursor_update).collect();
         shard.execute(Command::MoveCursors(moves)).await?;
         self.report_reads_to_badges(cursors, &before);
         if self.retractions.get().is_some() && before.iter().any(Option::is_some) {
@@ -435,33 +431,43 @@ fn expire_overdue_waiters(inner: &ReceiptsInner, buffer: &CursorBuffer) -> Insta
     let (pending, now) = (&buffer.pending, Instant::now());
     let overdue = pending.lock().waiters.take_overdue(now);
     if !overdue.is_empty() {
-        let is_kept = has_lost_leader(inner.core.shard(buffer.shard));
-        let outcome = if is_kept { Ok(()) } else { Err(timeout("storing the receipt")) };
+        let outcome = match has_lost_leader(inner.core.shard(buffer.shard)) {
+            true => Err(ProposalError::NotLeading.into()),
+            false => Err(timeout("storing the receipt")),
+        };
         overdue.into_iter().for_each(|waiter| waiter.complete(&outcome));
     }
     pending.lock().waiters.next_deadline().unwrap_or(now + CROSS_SHARD_EFFECTS_TIMEOUT)
 }
 
-/// Whether this node has lost contact with the shard's leader but keeps serving. Its conversation lists then report the
-/// shard as possibly stale. Without a local replica, a receipt is acknowledged only once it is stored.
 fn has_lost_leader(shard: &ShardHandle) -> bool {
-    shard.local().is_some_and(|replica| !replica.is_current() && !replica.is_stopping() && !replica.is_stopped())
+    shard.local().is_some_and(|replica| !replica.is_current())
 }
 
-/// Builds the update to propose from a member's buffered delivered and read positions. The read position is left out if
-/// its record cannot be loaded right now. The device will report that position again.
-async fn build_cursor_update(
-    core: &ServiceContext,
-    (conversation, user): MemberKey,
-    noted: BufferedCursors,
-) -> CursorMove {
-    let ordinal = match noted.read_ordinal {
-        Some(ordinal) => Some(ordinal),
-        None if noted.read == SeqId(0) => Some(Ordinal(0)),
-        None => ordinal_at(&core.shard_of(conversation), conversation, noted.read).await,
-    };
-    let read = if ordinal.is_some() { noted.read } else { SeqId(0) };
-    CursorMove { conversation, user, delivered: noted.delivered, read, read_ordinal: ordinal.unwrap_or_default() }
+/// Fills in the ordinals of read positions that are in segment files. A position whose record cannot be loaded right now
+/// is dropped, and its member is returned.
+async fn load_read_ordinals(core: &ServiceContext, cursors: &mut [(MemberKey, BufferedCursors)]) -> HashSet<MemberKey> {
+    let mut left_out = HashSet::new();
+    for (member, noted) in cursors {
+        if noted.read == SeqId(0) || noted.read_ordinal.is_some() {
+            continue;
+        }
+        noted.read_ordinal = ordinal_at(&core.shard_of(member.0), member.0, noted.read).await;
+        if noted.read_ordinal.is_none() {
+            noted.read = SeqId(0);
+            left_out.insert(*member);
+        }
+    }
+    left_out
+}
+
+fn unreadable_record_error() -> RequestError {
+    RequestError::later(Code::Unavailable, "the record at the read position is unavailable", RETRY_AFTER)
+}
+
+fn build_cursor_update(&((conversation, user), noted): &(MemberKey, BufferedCursors)) -> CursorMove {
+    let BufferedCursors { delivered, read, read_ordinal } = noted;
+    CursorMove { conversation, user, delivered, read, read_ordinal: read_ordinal.unwrap_or_default() }
 }
 
 impl CursorBuffer {
@@ -486,7 +492,7 @@ impl CursorBuffer {
             let CheckedCursorUpdate { noted, read, read_ordinal, is_told } = *checked;
             match pending.buffer_update((conversation, user), noted) {
                 Ok(is_news) => {
-                    pending.waiters.push(request, position, deadline);
+                    pending.waiters.push(request, position, (conversation, user), deadline);
                     let delivered = noted.delivered;
                     if is_forwarding && is_news && is_told && delivered > SeqId(0) {
                         moved.push(CursorMoved { conversation, user, delivered, read, read_ordinal, kept: None });
@@ -534,6 +540,8 @@ impl PendingCursors {
 
 #[cfg(test)]
 mod tests {
+    use logstore::id::Ordinal;
+
     use super::*;
 
     const MEMBER_KEY: (ConversationId, UserId) = (ConversationId(2 << 126 | 1), UserId(1));

@@ -216,7 +216,7 @@ pub(super) async fn ordinal_at(shard: &impl RecordSource, conversation: Conversa
                 %conversation,
                 %seq,
                 %error,
-                "cannot read the record at a read cursor; the update is postponed"
+                "cannot read the record at a read cursor; the update is refused"
             );
             None
         }

@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use logstore::id::{ConversationId, UserId};
 use parking_lot::Mutex;
 use sequencer::ProposalError;
 use tokio::time::Instant;
@@ -14,6 +15,9 @@ use crate::RequestError;
 
 /// The updates of a request that failed, each with its position in the request.
 pub(super) type Refusals = Vec<(u32, RequestError)>;
+
+/// A member of a conversation.
+pub(super) type MemberKey = (ConversationId, UserId);
 
 /// A request, which is answered when it is dropped.
 pub(super) struct PendingRequest(Mutex<(Refusals, Option<Reply>)>);
@@ -43,6 +47,7 @@ pub(super) struct Waiter {
     /// `None` once the update has an outcome.
     request: Option<Arc<PendingRequest>>,
     position: u32,
+    pub member: MemberKey,
     batch: u64,
     deadline: Instant,
 }
@@ -73,8 +78,14 @@ pub(super) struct Waiters {
 
 impl Waiters {
     /// Makes the update at `position` of a request wait for the batch that is being filled.
-    pub(super) fn push(&mut self, request: &Arc<PendingRequest>, position: u32, deadline: Instant) {
-        self.queue.push_back(Waiter { request: Some(Arc::clone(request)), position, batch: self.batch, deadline });
+    pub(super) fn push(&mut self, request: &Arc<PendingRequest>, position: u32, member: MemberKey, deadline: Instant) {
+        self.queue.push_back(Waiter {
+            request: Some(Arc::clone(request)),
+            position,
+            member,
+            batch: self.batch,
+            deadline,
+        });
     }
 
     /// Starts the next batch, and returns the number of the one that was being filled.
@@ -109,6 +120,8 @@ mod tests {
 
     use super::*;
 
+    const MEMBER: MemberKey = (ConversationId(1), UserId(1));
+
     /// A request, and the channel that gets the positions of its refused updates.
     fn request() -> (Arc<PendingRequest>, mpsc::Receiver<Vec<u32>>) {
         let (reply, replies) = mpsc::channel();
@@ -120,7 +133,7 @@ mod tests {
     fn a_request_is_answered_after_the_last_of_its_batches_in_any_order() {
         let ((request, replies), mut waiters) = (request(), Waiters::default());
         let [first, second] = [0, 1].map(|position| {
-            waiters.push(&request, position, Instant::now());
+            waiters.push(&request, position, MEMBER, Instant::now());
             waiters.close_batch()
         });
         drop(request);
@@ -134,8 +147,8 @@ mod tests {
     fn only_overdue_updates_expire_and_dropped_ones_are_refused() {
         let ((request, replies), mut waiters, now) = (request(), Waiters::default(), Instant::now());
         let later = now + Duration::from_secs(1);
-        waiters.push(&request, 0, now);
-        waiters.push(&request, 1, later);
+        waiters.push(&request, 0, MEMBER, now);
+        waiters.push(&request, 1, MEMBER, later);
         waiters.take_overdue(now).into_iter().for_each(|waiter| waiter.complete(&Ok(())));
         assert_eq!(waiters.next_deadline(), Some(later));
         drop((request, waiters));

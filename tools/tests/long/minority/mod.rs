@@ -169,6 +169,8 @@ async fn a_lagging_replica_never_permanently_refuses_what_the_cluster_would_acce
     let resumed = tokio::spawn(catch_up_despite_drains(lagging.clients.clone(), token.clone(), known));
     let upload = json!({"conversation": new, "type": "image/png", "size": 1, "sha256": format!("{}=", "A".repeat(43))});
     let requests = [
+        // The replica's own state shows that this receipt is valid, but the node cannot store it.
+        (Operation::Read, cursor(&old, 1)),
         (Operation::Read, cursor(&old, 2)),
         (Operation::Delivered, cursor(&new, 1)),
         (Operation::Typing, json!({"conversation": new})),
@@ -179,8 +181,6 @@ async fn a_lagging_replica_never_permanently_refuses_what_the_cluster_would_acce
         (Operation::FindUsers, json!({"names": ["ben"]})),
     ];
     assert_unavailable(&clients, &requests).await;
-    // This request succeeds without a leader, because the replica's local state is enough to show that it is valid.
-    assert!(clients[0].call(Operation::Read, &cursor(&old, 1)).await.is_ok());
 
     // These requests arrive while the replica still lags, and wait for it to catch up.
     let answers = join_all(requests.iter().map(|(operation, body)| clients[0].call_with_retries(*operation, body)));
