@@ -363,7 +363,7 @@ pub(super) async fn refresh_write_permissions(core: &ServiceContext, user: UserI
     core.wait_for_all_effects().await?;
     core.wait_for_all_effects().await?;
     let home = core.home_shard_of(user);
-    let begun = home.look(|state| state.unfinished().begun_at(ConversationId::system(user))).await?;
+    let begun = home.look(|state| unfinished_permission_change(state, user)).await?;
     // Read every shard, because the place index may lag and a conversation that is missed would keep old permissions.
     let peers_of_user = |state: &StateView<'_>| direct_conversation_peers(state, user);
     let peers = on_all_shards(&core.sequencer, |shard| shard.read_linearizable(peers_of_user)).await?.concat();
@@ -374,6 +374,12 @@ pub(super) async fn refresh_write_permissions(core: &ServiceContext, user: UserI
         core.propose_user_change(user, People::Granted { user, upto }).await?;
     }
     core.wait_for_all_effects_of(ConversationId::system(user)).await
+}
+
+/// The entry that began the user's unfinished operation, unless that is a deletion, which has further steps.
+fn unfinished_permission_change(state: &StateView<'_>, user: UserId) -> Option<LogIndex> {
+    let is_leaving = matches!(state.user(user)?.person().standing, AccountStatus::Leaving { .. });
+    state.unfinished().begun_at(ConversationId::system(user)).filter(|_| !is_leaving)
 }
 
 /// Returns the users with whom `user` has a 1:1 conversation.

@@ -203,6 +203,7 @@ impl Services {
         });
         serve_queries(&core);
         tokio::spawn(recovery::resume_unfinished_operations_loop(Arc::downgrade(&core)));
+        tokio::spawn(conversation::erasure_recovery::run_erasure_recovery(Arc::downgrade(&core)));
         tokio::spawn(group::run_bot_recovery(Arc::downgrade(&core)));
         tokio::spawn(crate::place_index::build_place_index(Arc::downgrade(&core.sequencer)));
         let opens = Arc::new(OpenDirectCache::new());

@@ -10,6 +10,7 @@ mod bots;
 mod calls;
 mod changes;
 mod conversations;
+mod deletion;
 mod edits;
 mod few_shards;
 mod forwards;

@@ -344,39 +344,15 @@ async fn a_deleted_account_leaves_its_groups_and_their_ownership_is_transferred(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_deletion_leaves_the_account_intact_or_fully_removed() {
-    let world = World::new().await;
-    let [ben] = world.users(["ben"]).await;
-    let (services, relations) = (&world.services, &world.services.relations);
-    for n in 0..12 {
-        let [ann] = world.users([&*format!("ann{n}")]).await;
-        let (direct, group) = (ConversationId::direct(ann, ben), world.group(ben, &[ann]).await);
-        world.say(ben, direct, "hello").await;
-        relations.befriend(ann, ben, friend_request()).await.unwrap();
-        relations.befriend(ben, ann, FriendStep::Accept).await.unwrap();
-        drop(tokio::time::timeout(Duration::from_millis(5 * n), services.delete_account(ann, false)).await);
-        let is_gone = services.accounts.find_ids(&[ann]).await.unwrap().is_empty();
-        if !is_gone {
-            services.delete_account(ann, false).await.unwrap();
-        }
-        let refused = world.send(ben, world.connection(), vec![(direct, "still there?")]).await.remove(0);
-        assert_eq!(refused.unwrap_err().code, Code::NotAllowed, "interrupted after {} ms", 5 * n);
-        assert_eq!(services.groups.members(ben, group, None, None, 0).await.unwrap().member_count, 1);
-        // Retry the deletion. Once it returns, the other shards have applied it too, so Ann is gone from Ben's
-        // contacts.
-        services.delete_account(ann, false).await.unwrap();
-        assert_eq!(relations.contacts(ben, LogIndex(0), UserId(0), 0, ALL_CONTACTS).await.unwrap().contacts, []);
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unfinished_account_deletion_is_completed_in_the_background() {
+async fn what_was_in_flight_during_a_deletion_is_removed_after_the_grace_period() {
     let world = World::new().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let group = world.group(ben, &[ann]).await;
     let said = world.say(ann, group, "goodbye").await;
-    // Recreate the state that `delete_account` leaves if the user was just added to a group and the node then stops.
+    // Recreate the state that `delete_account` leaves if the user was added to a group just after it had looked there.
     world.services.relations.set_standing(ann, AccountStatus::Leaving { erase: true }).await.unwrap();
+    let home = world.replica_of(ConversationId::system(ann));
+    home.execute(Command::People(Box::new(People::Granted { user: ann, upto: home.applied() }))).await.unwrap();
     for shard in world.replicas() {
         shard.seal().await.unwrap();
     }

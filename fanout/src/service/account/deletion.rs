@@ -1,30 +1,29 @@
 //! Account deletion.
 //!
 //! ```text
-//!  refuse new messages ──▶ leave groups ──▶ mark as leaving ──▶ repeat, for requests in flight ──▶ repeat, in the job
+//!  mark as leaving ──▶ delete the bots ──▶ close the 1:1s ──▶ leave the groups ──▶ erase ──▶ no longer unfinished
 //! ```
 //!
 //! Invariants:
 //!
-//! - An account keeps its password until it is marked for deletion (`Leaving`). If the deletion request fails before
-//!   that, the user can therefore retry it.
-//! - Once an account is marked `Leaving`, the deletion completes even if the node or the caller fails. After enough
-//!   time has passed, the retention job repeats every deletion step. The account stays `Leaving` until then.
-//!
-//! The deletion takes minutes. It is therefore not tracked in the shard's list of unfinished operations, which is meant
-//! for work that ends within seconds.
+//! - One command marks the account (`Leaving`), ends its sessions, suspends its bots and lists the deletion among the
+//!   shard's unfinished operations. Until that command, nothing has changed.
+//! - The later steps are idempotent, and continue whether or not the caller waits. If one of them or the node fails,
+//!   the leader of the account's shard repeats them.
+//! - After enough time has passed, the retention job repeats them once more, for the requests that were in flight. The
+//!   account stays `Leaving` until then.
 
 use std::sync::Arc;
 
 use logstore::id::{ConversationId, ConversationName, TimeMs, UserId};
 use logstore::segment::DirectoryRow;
-use sequencer::state::{AccountStatus, StateView, WhoMayWrite};
+use sequencer::state::{AccountStatus, StateView};
 use sequencer::{Level, People, Shard};
 
 use crate::service::contact::refresh_write_permissions;
 use crate::service::conversation::erasure;
 use crate::service::group::Groups;
-use crate::service::{ServiceContext, Services, moderation};
+use crate::service::{ServiceContext, Services, is_user_id, moderation, no_such_user};
 use crate::{Code, RequestError};
 
 /// Time after which a deleted account has no connections left: its requests have ended, and its connections have
@@ -32,15 +31,17 @@ use crate::{Code, RequestError};
 const DELETION_GRACE_MS: u64 = 5 * 60 * 1000;
 
 impl Services {
-    /// Deletes an account permanently, starting with its bots. Afterwards nobody can sign in to it or write to it, it
-    /// has no groups or friends, and its name is hidden. Its messages are erased, or remain under its user id.
+    /// Deletes an account and its bots permanently. Afterwards nobody can sign in to it or write to it, it has no groups
+    /// or friends, and its name is hidden. Its messages are erased, or remain under its user id.
     pub async fn delete_account(&self, user: UserId, erase: bool) -> Result<(), RequestError> {
-        // An account that is already deleted can have held copies too.
-        let deleted = self.delete_keeping_held_copies(user, erase).await;
-        if erase {
-            moderation::erase_held_copies(self.removals.core(), user).await?;
-        }
-        deleted
+        let core = Arc::clone(self.removals.core());
+        outlasting_the_caller(async move {
+            let deletion = Deletion::begin(&core, user, erase).await?;
+            // An account that is already deleted can have held copies too.
+            let held = if erase { moderation::erase_held_copies(&core, user).await } else { Ok(()) };
+            deletion.finish(&core).await.and(held)
+        })
+        .await
     }
 
     pub(in crate::service) async fn delete_keeping_held_copies(
@@ -48,10 +49,8 @@ impl Services {
         user: UserId,
         erase: bool,
     ) -> Result<(), RequestError> {
-        for bot in self.bots.owned_bots(user).await? {
-            self.delete_single_account(bot, erase).await?;
-        }
-        self.delete_single_account(user, erase).await
+        let core = Arc::clone(self.removals.core());
+        outlasting_the_caller(async move { Deletion::begin(&core, user, erase).await?.finish(&core).await }).await
     }
 
     /// Whether the user's own token is enough to delete their account: they are a person, and have no password to give.
@@ -68,28 +67,84 @@ impl Services {
         };
         Ok(!core.filter_users_by_account_state(&[user], has_no_password).await?.is_empty())
     }
+}
 
-    async fn delete_single_account(&self, user: UserId, erase: bool) -> Result<(), RequestError> {
-        let core = self.removals.core();
-        match self.relations.set_policy(user, WhoMayWrite::Nobody).await {
-            // The account is already gone, but the cleanup may be incomplete.
-            Err(fault) if fault.code == Code::NoSuchUser => {}
-            closed => closed?,
+async fn outlasting_the_caller(
+    work: impl Future<Output = Result<(), RequestError>> + Send + 'static,
+) -> Result<(), RequestError> {
+    tokio::spawn(work).await.map_err(|error| RequestError::new(Code::Internal, error.to_string()))?
+}
+
+/// The deletion of one account.
+struct Deletion {
+    user: UserId,
+    /// The account's status when it was read.
+    standing: AccountStatus,
+    erase: bool,
+    /// A marked account no longer says that it is a bot.
+    is_bot: bool,
+    /// From format level 12, a marked account still lists its bots. Below it, the retention job finds them.
+    bots: Vec<UserId>,
+}
+
+impl Deletion {
+    async fn begin(core: &ServiceContext, user: UserId, erase: bool) -> Result<Deletion, RequestError> {
+        let found = Deletion::read(core, user).await?;
+        core.propose_user_change(user, People::SetStanding { user, standing: AccountStatus::Leaving { erase } })
+            .await?;
+        Ok(Deletion { erase: erase || found.erase, ..found })
+    }
+
+    async fn read(core: &ServiceContext, user: UserId) -> Result<Deletion, RequestError> {
+        if !is_user_id(user) {
+            return Err(no_such_user());
         }
-        leave_groups_and_erase(core, user, erase).await?;
-        self.relations.set_standing(user, AccountStatus::Leaving { erase }).await?;
-        // Clean up a second time: in the meantime, another of the user's devices may have sent messages, or the user
-        // may have been added to groups.
-        leave_groups_and_erase(core, user, erase).await
+        let read = |state: &StateView<'_>| {
+            let person = state.user(user)?.person();
+            let (standing, bots) = (person.standing, person.bots.owned().to_vec());
+            let erase = standing == AccountStatus::Leaving { erase: true };
+            Some(Deletion { user, standing, erase, is_bot: person.bots.bot().is_some(), bots })
+        };
+        core.home_shard_of(user).read_linearizable(read).await?.ok_or_else(no_such_user)
+    }
+
+    /// The bots leave their groups first, so that none of them inherits a group from the user.
+    async fn finish(&self, core: &Arc<ServiceContext>) -> Result<(), RequestError> {
+        for &bot in &self.bots {
+            Deletion::begin(core, bot, self.erase).await?.clean_up(core).await?;
+        }
+        self.clean_up(core).await
+    }
+
+    /// Takes the steps that concern this account alone, and removes it from the unfinished operations.
+    async fn clean_up(&self, core: &Arc<ServiceContext>) -> Result<(), RequestError> {
+        let Deletion { user, erase, is_bot, .. } = *self;
+        let begun = |state: &StateView<'_>| {
+            // A request that has asked for an erasure since must stay listed.
+            let is_covered = erase || state.user(user)?.person().standing != AccountStatus::Leaving { erase: true };
+            state.unfinished().begun_at(ConversationId::system(user)).filter(|_| is_covered)
+        };
+        let begun = core.home_shard_of(user).read_linearizable(begun).await?;
+        refresh_write_permissions(core, user).await?;
+        Groups::new(Arc::clone(core)).leave_all_groups(user, is_bot).await?;
+        if erase {
+            erasure::erase_on_all_shards(core, user).await?;
+        }
+        let Some(upto) = begun else { return Ok(()) };
+        core.propose_user_change(user, People::Granted { user, upto }).await
     }
 }
 
-async fn leave_groups_and_erase(core: &Arc<ServiceContext>, user: UserId, erase: bool) -> Result<(), RequestError> {
-    Groups::new(Arc::clone(core)).leave_all_groups(user).await?;
-    if erase {
-        erasure::erase_on_all_shards(core, user).await?;
+/// Finishes the operation that an account's shard lists for it: its deletion, or a change of who may write to it.
+pub(in crate::service) async fn finish_account_change(
+    core: &Arc<ServiceContext>,
+    user: UserId,
+) -> Result<(), RequestError> {
+    let deletion = Deletion::read(core, user).await?;
+    match deletion.standing {
+        AccountStatus::Leaving { .. } => deletion.finish(core).await,
+        _ => refresh_write_permissions(core, user).await,
     }
-    Ok(())
 }
 
 /// Completes pending deletions of the accounts that are stored on the shard `home`. `rows` lists conversations in that
@@ -104,8 +159,8 @@ pub(in crate::service) async fn finish_pending_deletions(
     let gone = home.look(|state, _| {
         rows.iter().filter_map(|row| account_due_for_deletion(state, row.conversation, now)).collect::<Vec<_>>()
     });
-    for (user, erase) in gone.await? {
-        if let Err(fault) = complete_deletion(core, user, erase).await {
+    for user in gone.await? {
+        if let Err(fault) = complete_deletion(core, user).await {
             tracing::warn!(%user, %fault, "cannot finish deleting an account; will retry");
         }
     }
@@ -138,18 +193,16 @@ async fn delete_orphaned_bot(core: &ServiceContext, bot: UserId, owner: UserId) 
     core.propose_user_change(bot, People::SetStanding { user: bot, standing }).await
 }
 
-/// Checks whether the user who owns the system log `log` was marked for deletion and the grace period has passed. If
-/// so, returns that user and whether to erase their messages.
-fn account_due_for_deletion(state: &StateView<'_>, log: ConversationId, now: TimeMs) -> Option<(UserId, bool)> {
+/// Returns the user who owns the system log `log`, if they were marked for deletion and the grace period has passed.
+fn account_due_for_deletion(state: &StateView<'_>, log: ConversationId, now: TimeMs) -> Option<UserId> {
     let Some(ConversationName::System(user)) = log.name() else { return None };
-    let AccountStatus::Leaving { erase } = state.user(user)?.person().standing else { return None };
+    let AccountStatus::Leaving { .. } = state.user(user)?.person().standing else { return None };
     // The last record in the user's system log is the one that marked the account for deletion.
     let since = state.conversation(log)?.last_time;
-    (since.0.saturating_add(DELETION_GRACE_MS) < now.0).then_some((user, erase))
+    (since.0.saturating_add(DELETION_GRACE_MS) < now.0).then_some(user)
 }
 
-async fn complete_deletion(core: &Arc<ServiceContext>, user: UserId, erase: bool) -> Result<(), RequestError> {
-    refresh_write_permissions(core, user).await?;
-    leave_groups_and_erase(core, user, erase).await?;
+async fn complete_deletion(core: &Arc<ServiceContext>, user: UserId) -> Result<(), RequestError> {
+    Deletion::read(core, user).await?.clean_up(core).await?;
     core.propose_user_change(user, People::SetStanding { user, standing: AccountStatus::Deleted }).await
 }

@@ -3,7 +3,7 @@
 //! Invariants:
 //!
 //! - An erasure succeeds only once every shard has accepted it. If a shard is unreachable, the others still accept it,
-//!   and the caller repeats the request.
+//!   and `erasure_recovery` carries it to the rest.
 //! - The list of pending erasures covers every shard or fails, so an empty list means that the data is gone.
 
 use std::collections::BTreeMap;
@@ -15,12 +15,13 @@ use prost::Message;
 use sequencer::state::{Erasure, ReportedContent};
 use sequencer::{Command, PendingReplica, Sequencer, Shard};
 
+use super::erasure_recovery::{erase_with_recovery, erasure_after_deletion, marked_erasures};
 use super::removal::Removals;
 use crate::RequestError;
 use crate::all_shards::on_all_shards;
 use crate::outcome::accepted;
 use crate::query::{self, Answer, Query, QueryKind};
-use crate::service::{ServiceContext, is_user_id, moderation, no_such_user};
+use crate::service::{ServiceContext, is_user_id, no_such_user};
 
 /// The names of the cleanup steps, as [`Shard::erasing_waits_for`] returns them.
 const STAGES: [&str; 6] = ["seal", "copies", "segments", "journal", "replicas", "media"];
@@ -58,10 +59,7 @@ impl Removals {
         if !is_user_id(user) {
             return Err(no_such_user());
         }
-        // An unreachable shard must not keep the others from erasing.
-        let held = moderation::erase_held_copies(self.core(), user);
-        let (held, erased) = futures::future::join(held, erase_on_all_shards(self.core(), user)).await;
-        erased.and(held)?;
+        erase_with_recovery(self.core(), user).await?;
         self.pending_erasures_of(user).await
     }
 
@@ -71,14 +69,16 @@ impl Removals {
         // A follower that has not applied the erase command yet would list no pending erasures, and the caller would
         // conclude that the erasure is complete.
         on_all_shards(&self.core().sequencer, |shard| shard.read_barrier()).await?;
-        let mut pending = self.pending_erasures().await?;
+        // A deletion starts its erasure before it ends, so it is looked at first.
+        let mut pending = Vec::from_iter(erasure_after_deletion(self.core(), user).await?);
+        pending.extend(self.pending_erasures().await?);
         pending.retain(|pending| [user, ReportedContent::held_author(user)].contains(&pending.status.erasure.user));
         Ok(pending)
     }
 
     /// Returns the erasures that are still in progress on any shard of the cluster.
     pub async fn pending_erasures(&self) -> Result<Vec<PendingErasure>, RequestError> {
-        let mut pending = Vec::new();
+        let mut pending = marked_erasures(self.core());
         for (shard, reply) in query::ask_all(&self.core().sequencer, ListErasures {}).await? {
             pending.extend(reply.erasures.into_iter().map(|erasure| erasure.into_pending(shard)));
         }

@@ -3,6 +3,7 @@
 pub(super) mod badge;
 pub(super) mod direct;
 pub(super) mod erasure;
+pub(super) mod erasure_recovery;
 pub(super) mod order;
 pub(super) mod removal;
 pub(super) mod retention;

@@ -12,6 +12,7 @@ use sequencer::state::{GroupSettings, Pending, Role, StateView};
 use sequencer::{GroupEdit, GroupEdited, ShardHandle};
 
 use super::{Groups, server_request_id};
+use crate::scheduling::concurrent::try_concurrently;
 use crate::service::has_live_account;
 use crate::{Code, RequestError};
 
@@ -69,10 +70,10 @@ impl Groups {
             let groups = state.places_of(user).into_iter();
             groups.filter_map(|group| pending_invitations_sent_by(state, group, user)).collect::<Vec<_>>()
         };
-        for (group, actor, invited) in shard.look(sent).await? {
-            self.cancel_pending_joins(group, actor, invited).await?;
-        }
-        Ok(())
+        let sent = shard.look(sent).await?;
+        let withdrawals: Vec<_> =
+            sent.into_iter().map(|(group, actor, invited)| self.cancel_pending_joins(group, actor, invited)).collect();
+        try_concurrently(withdrawals).await.map(drop)
     }
 
     /// Cancels the pending invitations and join requests of `users`, which must not be empty.

@@ -27,15 +27,24 @@ const CANDIDATES_PER_READ: usize = 32;
 
 impl Groups {
     /// Proposes a membership change. If the change removes the group's owner, this also chooses the next owner.
-    pub(super) async fn propose_membership_change(&self, mut change: GroupChange) -> Result<Outcome, RequestError> {
-        let shard = self.core.shard_of(change.group);
-        if !change.remove.contains(&change.actor) {
-            return self.core.execute(shard, Command::GroupChange(change)).await;
+    pub(super) async fn propose_membership_change(&self, change: GroupChange) -> Result<Outcome, RequestError> {
+        if change.remove.contains(&change.actor) {
+            return self.propose_departure(change, false).await;
         }
+        self.core.execute(self.core.shard_of(change.group), Command::GroupChange(change)).await
+    }
+
+    /// Proposes a change that removes its own actor. `was_bot` is set for a deleted bot, whose account no longer says so.
+    pub(super) async fn propose_departure(
+        &self,
+        mut change: GroupChange,
+        was_bot: bool,
+    ) -> Result<Outcome, RequestError> {
+        let shard = self.core.shard_of(change.group);
         change.heir = change.actor;
         for _ in 0..=SUCCESSOR_SEARCHES_MAX {
             match shard.execute(Command::GroupChange(change.clone())).await? {
-                Outcome::Refused(Refusal::Retry) => change.heir = self.choose_successor(&change).await?,
+                Outcome::Refused(Refusal::Retry) => change.heir = self.choose_successor(&change, was_bot).await?,
                 Outcome::Refused(refusal) => return Err(refusal.into()),
                 outcome => return Ok(outcome),
             }
@@ -45,12 +54,12 @@ impl Groups {
 
     /// Chooses the group's next owner when the user who makes this change is leaving. Returns that same user if the
     /// group needs no successor.
-    async fn choose_successor(&self, change: &GroupChange) -> Result<UserId, RequestError> {
+    async fn choose_successor(&self, change: &GroupChange, was_bot: bool) -> Result<UserId, RequestError> {
         let candidates = self.successor_candidates(change).await?;
         if let Some(person) = self.first_human_candidate(&candidates).await? {
             return Ok(person);
         }
-        if !self.core.filter_users_by_account_state(&[change.actor], is_bot).await?.is_empty() {
+        if was_bot || !self.core.filter_users_by_account_state(&[change.actor], is_bot).await?.is_empty() {
             // If a group is owned by a bot and has only bots as members, ownership passes to another bot.
             return Ok(candidates.first().copied().unwrap_or(change.actor));
         }

@@ -8,7 +8,7 @@
 //! | listed | remaining work |
 //! |---|---|
 //! | a group | it is dissolved but still has members |
-//! | a user's system log | not all of the user's 1:1s have received the new write permissions |
+//! | a user's system log | not all of the user's 1:1s have received the new write permissions, or the account is being deleted |
 
 use std::sync::Arc;
 

@@ -7,9 +7,9 @@
 use logstore::id::{ConversationId, LogIndex, UserId};
 
 use crate::command::{ContactChange, People};
-use crate::row::{AccountStatus, Contact, News, Person, PhcMark, Profile, UserRow, WhoMayWrite, is_valid_user_id};
+use crate::row::{AccountStatus, Bots, Contact, News, PhcMark, Profile, UserRow, WhoMayWrite, is_valid_user_id};
 use crate::state::ShardState;
-use crate::{Applied, Outcome, Refusal};
+use crate::{Applied, Level, Outcome, Refusal};
 
 impl ShardState {
     pub(crate) fn apply_account_command(&mut self, command: People, out: &mut Applied) -> Result<Outcome, Refusal> {
@@ -81,7 +81,7 @@ impl ShardState {
     fn set_status(&mut self, user: UserId, standing: AccountStatus, out: &mut Applied) -> Result<Outcome, Refusal> {
         self.check_shard_owns_conversation(ConversationId::system(user))?;
         if !self.user(user).ok_or(Refusal::NoSuchUser)?.is_there() {
-            return self.continue_deletion(user, standing);
+            return self.continue_deletion(user, standing, out.index);
         }
         self.own.unfinished.check_room(ConversationId::system(user))?;
         let of_bots = self.bot_status_effects(user, standing)?;
@@ -95,10 +95,14 @@ impl ShardState {
         if standing != AccountStatus::Good {
             self.sign_out_all_but(user, 0, out)?;
         }
+        let is_resumable = self.is_resumable_deletion(standing);
         let row = self.account_mut(user)?;
         if !standing.is_there() {
             row.password_phc.clear();
-            *row.person_mut() = Person::default();
+            let before = std::mem::take(row.person_mut());
+            if is_resumable && matches!(before.bots, Bots::Owns(_)) {
+                row.person_mut().bots = before.bots;
+            }
         }
         row.person_mut().standing = standing;
         of_bots.into_iter().for_each(|(to, effect)| self.emit(ConversationId::system(to), effect, out));
@@ -108,15 +112,36 @@ impl ShardState {
 
     /// Moves an account that is being deleted to the status `standing`. If an earlier request asked to erase the
     /// account's messages, a later request cannot cancel that.
-    fn continue_deletion(&mut self, user: UserId, standing: AccountStatus) -> Result<Outcome, Refusal> {
-        let row = self.tables.users.get_mut(&user).filter(|_| !standing.is_there()).ok_or(Refusal::NoSuchUser)?;
-        let person = row.person_mut();
+    fn continue_deletion(
+        &mut self,
+        user: UserId,
+        standing: AccountStatus,
+        index: LogIndex,
+    ) -> Result<Outcome, Refusal> {
+        if standing.is_there() {
+            return Err(Refusal::NoSuchUser);
+        }
+        if self.is_resumable_deletion(standing) {
+            self.own.unfinished.check_room(ConversationId::system(user))?;
+            self.own.unfinished.begin(ConversationId::system(user), index);
+        }
+        let person =
+            self.tables.users.get_mut(&user).expect("the user row exists, because it was just read").person_mut();
+        if standing == AccountStatus::Deleted {
+            person.bots = Bots::Nothing;
+        }
         let erases = person.standing == AccountStatus::Leaving { erase: true };
         person.standing = match standing {
             AccountStatus::Leaving { erase } => AccountStatus::Leaving { erase: erase || erases },
             standing => standing,
         };
         Ok(Outcome::Done)
+    }
+
+    /// Whether the shard keeps all that is needed to finish the deletion that `standing` asks for: the list of the
+    /// account's bots, and an unfinished operation even if the account was deleted before.
+    fn is_resumable_deletion(&self, standing: AccountStatus) -> bool {
+        self.own.level >= Level::TWELFTH && matches!(standing, AccountStatus::Leaving { .. })
     }
 
     pub(in crate::state) fn set_profile(

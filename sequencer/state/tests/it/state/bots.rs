@@ -1,8 +1,8 @@
 //! Tests of bot accounts and their API keys in the shard state machine.
 
-use logstore::id::{ShardId, TimeMs, UserId};
+use logstore::id::{ConversationId, LogIndex, ShardId, TimeMs, UserId};
 use skein_state::state::{AccountStatus, Bot, BotKey, Bots, OutboxRow};
-use skein_state::{AccountSeed, BotStep, Command, Effect, Outcome, People, Refusal};
+use skein_state::{AccountSeed, BotStep, Command, Effect, Level, Outcome, People, Refusal};
 
 use super::log::{Cluster, START_MS, id_at, refused};
 
@@ -156,4 +156,22 @@ fn a_bot_acts_only_while_its_owner_can_and_is_unlisted_when_deleted() {
     cluster.add_key(other, ann, 7);
     cluster.set_status(ann, AccountStatus::Deleted);
     assert!(!cluster.accepts_key(other, 7));
+}
+
+#[test]
+fn from_level_12_a_shard_keeps_what_is_needed_to_finish_a_deletion() {
+    for (level, is_kept) in [(Level::ELEVENTH, false), (Level::TWELFTH, true)] {
+        let mut cluster = Cluster::new(1);
+        cluster.logs[0].upgrade(level);
+        let (ann, bot) = (cluster.account("ann"), cluster.create_passwordless_account("helper"));
+        cluster.assign_owner(ann, bot);
+        cluster.set_status(ann, AccountStatus::Leaving { erase: false });
+        assert_eq!(cluster.bots_of(ann).owned().contains(&bot), is_kept);
+
+        cluster.home(ann).one(Command::People(Box::new(People::Granted { user: ann, upto: LogIndex(1000) })));
+        cluster.set_status(ann, AccountStatus::Leaving { erase: true });
+        assert_eq!(cluster.home(ann).state.unfinished().begun_at(ConversationId::system(ann)).is_some(), is_kept);
+        cluster.set_status(ann, AccountStatus::Deleted);
+        assert_eq!(cluster.bots_of(ann), Bots::Nothing);
+    }
 }
