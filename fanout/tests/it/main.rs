@@ -17,6 +17,7 @@ mod forwards;
 mod group_edits;
 mod groups;
 mod hooks;
+mod key_uploads;
 mod lifetimes;
 mod limits;
 mod lists;

@@ -17,6 +17,7 @@ use tempfile::TempDir;
 const SHARDS: u16 = 4;
 const CLUSTER_NODES: u64 = 3;
 const HISTORY: HistoryId = HistoryId(7);
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// What a node keeps across restarts.
 pub struct Machine {
@@ -24,6 +25,8 @@ pub struct Machine {
     pub dir: TempDir,
     /// The number of shards of the whole cluster.
     pub shards: u16,
+    /// The time within which removed data leaves the disk.
+    pub drop_within: Duration,
     /// The port for peers. It stays bound while the node is stopped, so that no other test can take it.
     peer_port: Option<ReservedPort>,
 }
@@ -39,13 +42,19 @@ pub struct Node {
 
 impl Machine {
     pub fn standalone() -> Vec<Machine> {
-        vec![Machine { id: NodeId(1), dir: tempfile::tempdir().unwrap(), shards: SHARDS, peer_port: None }]
+        vec![Machine {
+            id: NodeId(1),
+            dir: tempfile::tempdir().unwrap(),
+            shards: SHARDS,
+            drop_within: DAY,
+            peer_port: None,
+        }]
     }
 
     pub fn cluster() -> Vec<Machine> {
         let machine = |id| {
             let peer_port = Some(ReservedPort::any());
-            Machine { id: NodeId(id), dir: tempfile::tempdir().unwrap(), shards: SHARDS, peer_port }
+            Machine { id: NodeId(id), dir: tempfile::tempdir().unwrap(), shards: SHARDS, drop_within: DAY, peer_port }
         };
         (1..=CLUSTER_NODES).map(machine).collect()
     }
@@ -56,7 +65,7 @@ impl Machine {
     }
 
     async fn open_sequencer(&self, nodes: &[ClusterNode], journal: Journal, clock: Arc<dyn Clock>) -> Arc<Sequencer> {
-        let options = sequencer_options(self.id, self.shards);
+        let options = sequencer_options(self.id, self.shards, self.drop_within);
         let Some(port) = &self.peer_port else { return Sequencer::open(options, journal, clock).await.unwrap() };
         let listener = tokio::net::TcpListener::bind(port.address()).await.unwrap();
         let peering = Peering { cluster: HISTORY, node: self.id, nodes: nodes.to_vec(), tls: None };
@@ -105,7 +114,7 @@ impl Node {
     }
 }
 
-fn sequencer_options(node: NodeId, shards: u16) -> SequencerOptions {
+fn sequencer_options(node: NodeId, shards: u16, drop_within: Duration) -> SequencerOptions {
     SequencerOptions {
         node,
         shards,
@@ -121,8 +130,8 @@ fn sequencer_options(node: NodeId, shards: u16) -> SequencerOptions {
         seal_bytes_per_second: 1 << 30,
         keeps_sealed: false,
         merge_inputs: 16,
-        drop_within: Duration::from_secs(24 * 3600),
         has_media: false,
+        drop_within,
         row_cache_bytes: 8 << 20,
         block_cache_bytes: 8 << 20,
     }

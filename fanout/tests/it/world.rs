@@ -77,6 +77,13 @@ impl World {
         World::start(machines, Limits::default()).await
     }
 
+    /// Like `standalone`, with one shard that drops removed data from its files within this time.
+    pub async fn dropping_within(time: Duration) -> World {
+        let mut machines = Machine::standalone();
+        (machines[0].shards, machines[0].drop_within) = (1, time);
+        World::start(machines, Limits::default()).await
+    }
+
     /// A cluster in which each shard is on one node.
     pub async fn placed(limits: Limits) -> World {
         World::start(Machine::cluster(), limits).await

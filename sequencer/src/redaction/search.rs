@@ -12,8 +12,8 @@ use logstore::{RecordKind, SegmentSet};
 
 use super::body::{CopiedText, CopiedTextOrigin, erasable_texts, find_copied_texts, original_text_hash};
 use crate::redaction::Erased;
-use crate::state::text_hash;
 use crate::state::{Friendship, Key, ReactedBody, ReportRow, ThreadRow, greeting_author, redacted_rows};
+use crate::state::{KeyLogRow, text_hash};
 use crate::store::Row;
 use crate::{Error, GroupEdited, Malformed, Redaction, Result};
 
@@ -95,6 +95,11 @@ impl CopiedTextSearch<'_> {
         }
         if let Row::Thread(page) = row {
             return self.check_thread_page(key, page);
+        }
+        if let (Some(user), Row::KeyLog(KeyLogRow::Piece { upload, .. })) = (KeyLogRow::uploader(key), row)
+            && self.erased.contains_key(&user)
+        {
+            return self.add_row_redaction(user, key, vec![*upload]);
         }
         for user in row_text_authors(key, row) {
             if self.erased.contains_key(&user) {

@@ -83,7 +83,10 @@ async fn search_and_propose_redactions(shard: &Shard, erasures: Vec<Erasure>, ne
     }
     let ends: Vec<_> = erased.iter().map(|(&user, erased)| Redaction::Searched { user, upto: erased.upto }).collect();
     let (core, set) = (shard.core.clone(), shard.read(|_, records| records.sealed().clone()));
-    let steps = run_blocking(shard.id(), move || Ok(search(&set, &erased, &|| !core.is_stopped())?.steps)).await?;
+    let mut steps = run_blocking(shard.id(), move || Ok(search(&set, &erased, &|| !core.is_stopped())?.steps)).await?;
+    // Uploads to key logs cannot be removed below format level 12. They expire after the upgrade.
+    let level = shard.level();
+    steps.retain(|step| level >= Level::TWELFTH || !matches!(step, Redaction::Row { key: Key::KeyLog(..), .. }));
     propose_redactions(shard, &steps).await?;
     propose_redactions(shard, &ends).await?;
     execute_on_shard(shard, Command::Seal).await.map(drop)

@@ -20,6 +20,7 @@ pub enum Redaction {
         key: Key,
         /// Hashes of texts that the user wrote. They identify the user's text in fields that do not record an author.
         /// For a page of a thread, it is instead the log index up to which the user's replies are erased.
+        /// For a piece of an upload to a key log, it is the upload's number.
         texts: Vec<u64>,
     },
     /// Marks a part of a record's body for removal from segments.

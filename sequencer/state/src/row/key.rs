@@ -3,7 +3,7 @@
 use logstore::id::LogIndex;
 use logstore::id::{Bucket, ConversationId, MediaId, SeqId, UserId};
 
-use crate::row::{ChangesRow, Key, ReportKey, ReportLog, SeqPage, ThreadRow, table_key};
+use crate::row::{ChangesRow, Key, KeyLogRow, ReportKey, ReportLog, SeqPage, ThreadRow, table_key};
 
 impl Key {
     /// The key of the row that records, for compaction, that a conversation was trimmed.
@@ -85,6 +85,7 @@ impl Key {
     pub fn may_hold_words(&self) -> bool {
         match self {
             Key::OutboxPage(..) => true,
+            Key::KeyLog(..) => KeyLogRow::uploader(self).is_some(),
             Key::Reports(key) if !matches!(key, ReportKey::Report(_)) => false,
             _ => self.table_holds_text(),
         }

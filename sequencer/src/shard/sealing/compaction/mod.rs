@@ -12,6 +12,7 @@
 
 pub(crate) mod drops;
 mod expiry;
+mod key_uploads;
 pub(crate) mod manual;
 pub(crate) mod merge;
 mod orphans;

@@ -14,6 +14,7 @@ use logstore::id::SegmentOrdinal;
 use logstore::merge::MergePolicy;
 use logstore::segment::{Level, SegmentInfo};
 
+use super::key_uploads::KeyUploadExpiry;
 use super::rewrites::{self, RewriteScheduler};
 use super::schedule::RemovalSchedule;
 use super::{merge, orphans};
@@ -50,6 +51,7 @@ impl CompactionPolicy {
 /// Proposes segment merges and rewrites for one shard, according to the policy `when`, until the shard stops.
 pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
     let mut rewrites = RewriteScheduler::new(when.removal);
+    let mut key_uploads = KeyUploadExpiry::default();
     let mut next_search = Instant::runtime_now() + when.removal.lag();
     loop {
         let mut published = pin!(shard.core.sealing().segments_published_notifier().notified());
@@ -65,6 +67,11 @@ pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
         }
         if Instant::runtime_now() >= next_search && shard.leads() && !shard.is_retired() {
             next_search = Instant::runtime_now() + remove_orphans(&shard, when.removal).await;
+            if let Err(error) = key_uploads.run(&shard).await
+                && !shard.is_stopping()
+            {
+                tracing::warn!(shard = shard.id().0, %error, "cannot remove expired uploads to key logs; will retry");
+            }
         }
         let _ = runtime::within(POLL_INTERVAL.min(when.removal.lag()), published).await;
     }

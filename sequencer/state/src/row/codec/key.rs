@@ -73,6 +73,12 @@ impl Key {
         [Tag::Changes as u8, Tag::Changes as u8 + 1].map(|table| Bytes::copy_from_slice(&[table]))
     }
 
+    /// The key range of the rows of key logs.
+    #[doc(hidden)]
+    pub fn key_log_key_range() -> [Bytes; 2] {
+        [Tag::KeyLog as u8, Tag::KeyLog as u8 + 1].map(|table| Bytes::copy_from_slice(&[table]))
+    }
+
     /// The key range of the redaction rows. Each such row tells compaction to drop a copy of an erased user's text.
     #[doc(hidden)]
     pub fn redaction_key_range() -> [Bytes; 2] {

@@ -81,6 +81,7 @@ impl Format<Key> for RedactedRowKey {
         match key {
             Key::Reports(_) => Level::EIGHTH,
             Key::Thread(..) => Level::ELEVENTH,
+            Key::KeyLog(..) => Level::TWELFTH,
             _ => Level::FIRST,
         }
     }

@@ -20,7 +20,7 @@ use crate::row::{Key, MemberRow};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[doc(hidden)]
 pub enum KeyLogRow {
-    /// The row has been trimmed, or its upload used.
+    /// The row has been trimmed, or its upload was used, has expired or was erased.
     Empty,
     Item(Box<KeyLogItem>),
     Piece {
@@ -84,6 +84,12 @@ impl KeyLogRow {
 
     pub fn as_item(&self) -> Option<&KeyLogItem> {
         if let KeyLogRow::Item(item) = self { Some(item) } else { None }
+    }
+
+    /// The user whose upload the row at `key` belongs to, if it belongs to one.
+    pub fn uploader(key: &Key) -> Option<UserId> {
+        let Key::KeyLog(_, number, _) = *key else { return None };
+        number.checked_sub(KeyLogRow::UPLOADS).map(UserId)
     }
 
     /// The key of a piece that a user has uploaded.

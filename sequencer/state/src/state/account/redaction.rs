@@ -11,8 +11,8 @@ use logstore::id::{LogIndex, SeqId, UserId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::row::{
-    ChangesRow, ConversationRow, Friendship, GroupExtra, Key, MemberRow, Profile, ReactorsRow, RedactionTarget,
-    ReportRow, SYSTEM_USER, UserRow,
+    ChangesRow, ConversationRow, Friendship, GroupExtra, Key, KeyLogRow, MemberRow, Profile, ReactorsRow,
+    RedactionTarget, ReportRow, SYSTEM_USER, UserRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -107,6 +107,9 @@ pub fn redacted_rows(
         }
         (_, Row::Thread(row)) => {
             row.replies.retain(|reply| reply.sender != user || texts.iter().all(|upto| reply.index.0 > *upto));
+        }
+        (_, Row::KeyLog(row)) if matches!(&*row, KeyLogRow::Piece { upload, .. } if texts.contains(upload)) => {
+            *row = KeyLogRow::Empty;
         }
         (_, Row::Media(row)) if row.owner == user => Arc::make_mut(&mut row.about).name.clear(),
         (_, Row::Reports(ReportRow::Report(report))) => Arc::make_mut(report).erase(|author, _| author == user),

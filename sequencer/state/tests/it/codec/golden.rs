@@ -138,6 +138,9 @@ fn every_command_requires_its_expected_format_level() {
             26 if matches!(&command, Command::Redact(step) if matches!(**step, Redaction::Changes { .. } | Redaction::SentGreeting { .. })) => {
                 Level::ELEVENTH
             }
+            26 if matches!(&command, Command::Redact(step) if matches!(**step, Redaction::Row { key: Key::KeyLog(..), .. })) => {
+                Level::TWELFTH
+            }
             100..=104 | 173 | 216..=219 | 221 | 222 | 249 => Level::ELEVENTH,
             10 if matches!(&command, Command::Effects { effects, .. } if matches!(effects[0], Effect::DevicesChanged { .. })) => {
                 Level::ELEVENTH
@@ -291,6 +294,11 @@ fn account_cases() -> Vec<GoldenCase> {
         (Command::Erased { user, upto: LogIndex(1) }, 23, le![102u64, 1u64]),
         (redact(Redaction::Record { conversation: CHAT, seq: SeqId(5), part: 6 }), 26, le![1u8, 101u128, 5u64, 6u64]),
         (redact(row), 26, le![2u8, 102u64, 1u32, 5u64, 2u8, 101u128.to_be_bytes(), 103u64.to_be_bytes()]),
+        (
+            redact(Redaction::Row { user, key: Key::KeyLog(CHAT, 1 << 63 | 102, 1), texts: vec![5] }),
+            26,
+            le![2u8, 102u64, 1u32, 5u64, 56u8, 101u128.to_be_bytes(), (1u64 << 63 | 102).to_be_bytes(), 1u8],
+        ),
         (redact(Redaction::Searched { user, upto: LogIndex(5) }), 26, le![3u8, 102u64, 5u64]),
         (
             redact(Redaction::Changes { conversation: CHAT, seq: SeqId(5), last: SeqId(6) }),
