@@ -146,7 +146,7 @@ pub use runtime::DoublingDelay;
 pub use runtime::{Machine, Simulation};
 #[doc(hidden)]
 pub use shard::SearchFilesLease;
-pub use shard::{AccountIds, CompactPlan, MemberScan, Pause, PendingReplica, Record, Shard, ShardStatus};
+pub use shard::{AccountIds, CompactPlan, MemberScan, Mention, Pause, PendingReplica, Record, Shard, ShardStatus};
 #[doc(hidden)]
 pub use shard_scale::ShardScale;
 pub use skein_model::{

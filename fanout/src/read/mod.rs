@@ -16,6 +16,7 @@ pub(crate) mod directory;
 pub(crate) mod expiry;
 pub(crate) mod hidden;
 pub(crate) mod lasting_changes;
+pub(crate) mod mentions;
 pub(crate) mod newest;
 pub(crate) mod pages;
 pub(crate) mod quotes;

@@ -10,6 +10,7 @@ use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
 use sequencer::state::StateView;
 use sequencer::{BucketOwner, Record, Result, Shard};
 
+use crate::read::mentions::OlderMentions;
 use crate::read::quotes::QuotedVersion;
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
@@ -34,6 +35,12 @@ pub(crate) trait RecordSource: Sync {
         span: VisibleSeqRange,
         reader: UserId,
     ) -> impl Future<Output = Result<u64>> + Send;
+
+    /// Counts unread mentions far behind the newest record. Unread counts are computed next to a replica, and no other
+    /// source has its cache and its index.
+    fn count_older_mentions(&self, _search: &OlderMentions<'_>) -> impl Future<Output = Result<u64>> + Send {
+        std::future::ready(Ok(0))
+    }
 
     /// Repeats a search for a conversation's first record after log index `cursor` in the segment files, which has
     /// failed with `error`. The corrupt part may be available from another node now.
@@ -74,6 +81,10 @@ pub(crate) trait RecordSource: Sync {
 }
 
 impl RecordSource for Shard {
+    async fn count_older_mentions(&self, search: &OlderMentions<'_>) -> Result<u64> {
+        Box::pin(search.count(self)).await
+    }
+
     async fn retry_first_above(
         &self,
         conversation: ConversationId,

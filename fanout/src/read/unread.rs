@@ -5,29 +5,32 @@
 //! records were trimmed. Each record carries a running message count (its ordinal), so subtracting the ordinals at the
 //! two ends gives the number of messages in the range. The member's own messages and others' removed messages are then
 //! subtracted. To find those, and the mentions, the newest [`READ_RECORDS_MAX`] records are read. For older records the
-//! shard keeps precomputed counts. Beyond [`EXACT_UNREAD_COUNT_RECORDS_MAX`] records, the count may include the member's own and
-//! erased messages. Recalled ones are counted in the shard's state there.
+//! shard keeps precomputed counts, and `mentions` finds the mentions. Only the messages among the newest
+//! [`COUNTED_RECORDS_MAX`] records are counted, so a count is never too high.
 //!
 //! A message from a user whom the member has blocked is unread like any other, but its mentions do not count.
 
 use hashbrown::HashSet;
 use logstore::id::{ConversationId, Ordinal, SeqId, UserId};
 use logstore::{BodyPlace, Lifetime, RecordHead, RecordKind};
-use sequencer::state::{EditBody, MemberRow, StateView, Upkeep};
-use sequencer::{Record, Sequencer, Shard};
+use sequencer::state::{EditBody, MemberRow, MentionsRow, StateView, Upkeep};
+use sequencer::{Mention, Record, Sequencer, Shard};
 
 use crate::Extras;
 use crate::read::blocks::BlockedUsers;
 use crate::read::expiry::exclude_expired;
-use crate::read::pages::{ReadBudget, RecordSource, read_oldest_first};
+use crate::read::mentions::OlderMentions;
+use crate::read::pages::{ReadBudget, RecordSource, read_oldest_first, record_at};
 use crate::read::visibility::{VisibleRecords, VisibleSeqRange};
 
 /// Maximum number of records that are read one by one to count unread messages. Decoding this many takes about 100 µs.
 /// No records need to be read if all of them are already known to be messages from other users, without mentions.
 const READ_RECORDS_MAX: u64 = 1000;
-/// The unread count is exact only for up to this many records. The first request has to read the records to fill the
-/// shard's cache of counts, which takes tens of milliseconds at this limit. No client displays a count that high.
-const EXACT_UNREAD_COUNT_RECORDS_MAX: u64 = 100_000;
+/// The most records whose unread messages are counted. The first request has to read the records to fill the shard's
+/// cache of counts, which takes tens of milliseconds at this limit. No client displays a count that high.
+const COUNTED_RECORDS_MAX: u64 = 100_000;
+
+const _: () = assert!(READ_RECORDS_MAX >= MentionsRow::PAGE_RECORDS, "the pages of older records must be full");
 
 /// A member's unread counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,8 +55,6 @@ pub(crate) struct UnreadSpan {
     recalled: u64,
     /// Whether the range may have recalled messages that `recalled` does not count, because they are stored in pages.
     has_paged_recalls: bool,
-    /// The number of recalled messages before the newest [`EXACT_UNREAD_COUNT_RECORDS_MAX`] records of the range.
-    recalled_long_ago: u64,
     /// The records in the range that the member has hidden, in ascending order.
     hidden: Vec<SeqId>,
     /// The lifetimes of disappearing messages in the range, each with the first record that it applies to. Empty if no
@@ -78,7 +79,6 @@ impl UnreadSpan {
             ordinals: (below, head_ordinal),
             recalled: 0,
             has_paged_recalls: false,
-            recalled_long_ago: 0,
             lifetimes: Vec::new(),
             blocks: BlockedUsers::default(),
         }
@@ -121,17 +121,13 @@ impl UnreadSpan {
         }
     }
 
-    /// Takes into account what only the shard's state knows: recalls in pages or too far back to be found by reading
-    /// records, and `hidden`, the member's hidden records including those in pages.
+    /// Takes into account what only the shard's state knows: recalls in pages, and `hidden`, the member's hidden
+    /// records including those in pages.
     pub fn with_state(mut self, state: &StateView<'_>, id: ConversationId, hidden: &[SeqId]) -> UnreadSpan {
         let Some((first, last)) = self.range.ends() else { return self };
         self.hidden = hidden.iter().copied().filter(|seq| self.range.holds(*seq)).collect();
         let paged = state.conversation(id).and_then(|row| row.paged_recalls()?.within(first, last));
         self.has_paged_recalls = paged.is_some();
-        let long_ago = SeqId(last.0.saturating_sub(EXACT_UNREAD_COUNT_RECORDS_MAX));
-        if first <= long_ago {
-            self.recalled_long_ago = state.count_recalled(id, first, long_ago);
-        }
         self
     }
 
@@ -143,7 +139,6 @@ impl UnreadSpan {
             ordinals: (Ordinal(0), Ordinal(0)),
             recalled: 0,
             has_paged_recalls: false,
-            recalled_long_ago: 0,
             hidden: Vec::new(),
             lifetimes: Vec::new(),
             blocks: BlockedUsers::default(),
@@ -188,7 +183,6 @@ impl UnreadSpan {
             // Do not subtract any recalled messages from the unread count. They may be among the expired messages,
             // which were just excluded from the range.
             recalled: 0,
-            recalled_long_ago: 0,
             ..self.clone()
         })
     }
@@ -222,18 +216,44 @@ impl UnreadSpan {
         conversation: ConversationId,
         source: &impl RecordSource,
     ) -> sequencer::Result<UnreadCounts> {
-        let (exact, newest) = (self.range.newest(EXACT_UNREAD_COUNT_RECORDS_MAX), self.range.newest(READ_RECORDS_MAX));
-        let mut unread = UnreadCounts { messages: self.countable, mentions: 0 };
+        let (counted, newest) = (self.range.newest(COUNTED_RECORDS_MAX), self.range.newest(READ_RECORDS_MAX));
+        let (mut unread, mut records) = (UnreadCounts { messages: self.countable, mentions: 0 }, Vec::new());
         if !self.is_known_all_unread_without_mentions(user, conversation, &newest, source) {
             let mut budget = ReadBudget { records: READ_RECORDS_MAX as usize, bytes: usize::MAX };
-            unread =
-                self.count_records(user, read_oldest_first(source, conversation, &newest, &mut budget).await?.iter());
+            records = read_oldest_first(source, conversation, &newest, &mut budget).await?;
+            unread = self.count_records(user, records.iter());
         }
-        if let Some(last) = newest.ends().and_then(|(first, _)| exact.before(first)) {
-            let older = self.count_excluded_messages(user, conversation, &exact.within(SeqId(0), last), source).await?;
-            unread.messages = unread.messages.saturating_sub(older + self.recalled_long_ago);
+        let Some(last) = newest.ends().and_then(|(first, _)| counted.before(first)) else { return Ok(unread) };
+        let all_pages_from = counted.ends().map_or(last, |(first, _)| first);
+        let excluded =
+            self.count_excluded_messages(user, conversation, &counted.within(SeqId(0), last), source).await?;
+        let uncounted = self.count_messages_before(conversation, all_pages_from, source).await?;
+        let older = OlderMentions {
+            conversation,
+            reader: user,
+            blocks: &self.blocks,
+            unread: self.range.within(SeqId(0), last),
+            all_pages_from,
+            later: records.iter().flat_map(Mention::all_in).filter(|mention| mention.message <= last).collect(),
+            head: self.range.head(),
+        };
+        let mentions = unread.mentions + source.count_older_mentions(&older).await?;
+        // Each mention is in an unread message, even if that is too old to be counted.
+        Ok(UnreadCounts { messages: unread.messages.saturating_sub(excluded + uncounted).max(mentions), mentions })
+    }
+
+    /// Returns how many of the range's messages precede its record `first`, whoever sent them.
+    async fn count_messages_before(
+        &self,
+        conversation: ConversationId,
+        first: SeqId,
+        source: &impl RecordSource,
+    ) -> sequencer::Result<u64> {
+        if self.range.before(first).is_none() {
+            return Ok(0);
         }
-        Ok(unread)
+        let Some(Record { head, .. }) = record_at(source, conversation, first).await? else { return Ok(0) };
+        Ok((head.ordinal.0 - u64::from(head.kind.is_countable())).saturating_sub(self.ordinals.0.0))
     }
 
     /// Returns how many messages in `records` were sent by the user, removed, or hidden by the user.
@@ -463,11 +483,12 @@ mod tests {
     }
 
     #[test]
-    fn own_messages_are_excluded_within_the_exactly_counted_range() {
-        let (exact, row) = (EXACT_UNREAD_COUNT_RECORDS_MAX, member(&[(1, None)], 0));
-        for (sent, unread) in [(READ_RECORDS_MAX + 1, 0), (exact, 0), (exact + 7, 7)] {
+    fn a_count_has_none_of_the_users_own_messages_and_ends_at_the_limit() {
+        let (most, row) = (COUNTED_RECORDS_MAX, member(&[(1, None)], 0));
+        let cases = [(READ_RECORDS_MAX + 1, true, 0), (most, true, 0), (most + 7, true, 0), (most + 7, false, most)];
+        for (sent, are_own, unread) in cases {
             let span = UnreadSpan::of(&row, &VisibleRecords::of(&row, SeqId(sent)), Ordinal(sent));
-            let source = ListSource { records: build_records(&vec![(true, true); sent as usize]), read_max: 1000 };
+            let source = ListSource { records: build_records(&vec![(are_own, true); sent as usize]), read_max: 1000 };
             assert_eq!(block_on(span.count(ME, ConversationId::group(1), &source)).messages, unread);
         }
     }

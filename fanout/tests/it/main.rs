@@ -22,6 +22,7 @@ mod lifetimes;
 mod limits;
 mod lists;
 mod media;
+mod mentions;
 mod messages;
 mod moderation;
 mod node;

@@ -37,6 +37,7 @@ pub use handle::Shard;
 pub use proposer::Pause;
 pub use read::account_scan::AccountIds;
 pub use read::member_scan::MemberScan;
+pub use read::tally::Mention;
 pub use sealing::PendingReplica;
 pub(crate) use sealing::ReplayedShard;
 pub use sealing::compaction::manual::CompactPlan;

@@ -1,4 +1,4 @@
-//! Per-sender message counts ("tallies") for unread counts. Each page of records is counted once and cached for all
+//! Per-sender message counts and mentions ("tallies") for unread counts. Each page of records is counted once and cached for all
 //! readers.
 //!
 //! Invariants: a page of records is cached only once it is full and so cannot grow. Its cached counts are no longer
@@ -9,17 +9,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use logstore::id::{ConversationId, LogIndex, SeqId, TimeMs, UserId};
-use logstore::{BodyPlace, RecordHead};
+use logstore::{BodyPlace, RecordHead, RecordKind};
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::shard::Shard;
-use crate::state::StateView;
+use crate::shard::{Record, Shard};
+use crate::state::{EditBody, MentionsRow, StateView};
 use crate::{Result, ShardScale};
 
 /// Message counts are cached in pages of this many records. When a range of records is counted, only the partial pages
 /// at its two ends bypass the cache.
-const PAGE_RECORDS: u64 = 256;
+const PAGE_RECORDS: u64 = MentionsRow::PAGE_RECORDS;
+/// The most mentions that are cached for one page. A page with more would crowd out the others.
+const CACHED_MENTIONS_MAX: usize = PAGE_RECORDS as usize;
 /// Size of each shard's cache of per-sender message counts. It covers two million records of 1:1 conversations, or a
 /// quarter of a million records of groups with sixty active senders.
 const CACHE_BYTES: u64 = 1 << 20;
@@ -53,6 +55,37 @@ struct SenderCounts {
     removed: u64,
     /// The earliest expiry time among the records included in these counts.
     until: Option<TimeMs>,
+    /// `None` if there are too many to cache.
+    mentions: Option<Box<[Mention]>>,
+}
+
+/// A mention in one version of a message. Whether that is still its current version is in the shard's state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct Mention {
+    pub message: SeqId,
+    /// The record with the mention: the message itself, or an edit of it.
+    pub version: SeqId,
+    pub sender: UserId,
+    /// The mentioned user, or [`MentionsRow::EVERYONE`].
+    user: UserId,
+}
+
+impl Mention {
+    /// The mentions in a message or an edit.
+    pub fn all_in(Record { head, body }: &Record) -> impl Iterator<Item = Mention> + use<> {
+        let (message, users) = match (head.kind == RecordKind::EDIT).then(|| EditBody::decode(body)).flatten() {
+            Some(edit) => (edit.seq, MentionsRow::mentioned_by(edit.kind, edit.content)),
+            None => (head.seq, MentionsRow::mentioned_by(head.kind, body)),
+        };
+        let (version, sender) = (head.seq, head.sender);
+        users.into_iter().map(move |user| Mention { message, version, sender, user })
+    }
+
+    /// Whether another user mentions `reader` here.
+    pub fn is_for(&self, reader: UserId) -> bool {
+        self.sender != reader && (self.user == reader || self.user == MentionsRow::EVERYONE)
+    }
 }
 
 impl Shard {
@@ -74,6 +107,26 @@ impl Shard {
         Ok(count)
     }
 
+    /// Returns the mentions of `reader` in a page of a conversation, oldest first. The page must be full.
+    #[doc(hidden)]
+    pub async fn mentions_in_page(
+        &self,
+        conversation: ConversationId,
+        page: u64,
+        reader: UserId,
+    ) -> Result<Vec<Mention>> {
+        let (first, last) = (SeqId(page * PAGE_RECORDS + 1), SeqId((page + 1) * PAGE_RECORDS));
+        let erased_at = self.core.sender_count_cache().erased_at();
+        let recalled = self.look(|state, _| state.count_recalled(conversation, first, last)).await?;
+        let tally =
+            self.page_sender_counts(PageKey { conversation, first, erased_at, recalled }, last, self.now()).await?;
+        let is_for_reader = |mention: &Mention| mention.is_for(reader);
+        Ok(match &tally.mentions {
+            Some(cached) => cached.iter().copied().filter(is_for_reader).collect(),
+            None => self.read_page(conversation, first, last).await?.1.into_iter().filter(is_for_reader).collect(),
+        })
+    }
+
     /// Counts the messages of each sender in one page (a fixed-size range of a conversation's records), up to the
     /// seq_id `last`.
     async fn page_sender_counts(&self, page: PageKey, last: SeqId, now: TimeMs) -> Result<Arc<SenderCounts>> {
@@ -81,8 +134,9 @@ impl Shard {
         if is_whole && let Some(kept) = pages.get(&page).filter(|kept| kept.until.is_none_or(|until| now < until)) {
             return Ok(kept);
         }
-        let tally =
-            Arc::new(SenderCounts::from_headers(&self.read_record_headers(page.conversation, page.first, last).await?));
+        let (heads, mentions) = self.read_page(page.conversation, page.first, last).await?;
+        let mentions = (mentions.len() <= CACHED_MENTIONS_MAX).then(|| mentions.into_boxed_slice());
+        let tally = Arc::new(SenderCounts { mentions, ..SenderCounts::from_headers(&heads) });
         if is_whole {
             pages.insert(page, tally.clone());
             // Yield explicitly: reading a page that the journal has cached never yields, and a range may have hundreds
@@ -92,19 +146,20 @@ impl Shard {
         Ok(tally)
     }
 
-    async fn read_record_headers(
+    async fn read_page(
         &self,
         conversation: ConversationId,
         mut first: SeqId,
         last: SeqId,
-    ) -> Result<Vec<RecordHead>> {
-        let mut heads = Vec::new();
+    ) -> Result<(Vec<RecordHead>, Vec<Mention>)> {
+        let (mut heads, mut mentions) = (Vec::new(), Vec::new());
         while first <= last {
             let records = self.history(conversation, first, last, PAGE_RECORDS as usize, READ_BATCH_BYTES).await?;
             first = records.last().map_or(last, |read| read.head.seq).next();
             heads.extend(records.iter().map(|record| record.head));
+            mentions.extend(records.iter().flat_map(Mention::all_in));
         }
-        Ok(heads)
+        Ok((heads, mentions))
     }
 }
 
@@ -170,6 +225,7 @@ struct SenderCountsWeigher;
 
 impl Weighter<PageKey, Arc<SenderCounts>> for SenderCountsWeigher {
     fn weight(&self, _: &PageKey, tally: &Arc<SenderCounts>) -> u64 {
-        (size_of::<(PageKey, SenderCounts)>() + size_of_val(&*tally.sent)) as u64
+        let mentions = tally.mentions.as_deref().map_or(0, size_of_val);
+        (size_of::<(PageKey, SenderCounts)>() + size_of_val(&*tally.sent) + mentions) as u64
     }
 }

@@ -68,6 +68,8 @@ pub use member::{Interval, MemberRow, Role};
 pub use message::body::{EditBody, MembershipBody, Reacted, ReactedBody, RecallBody};
 pub use message::changes::{Changed, ChangesRow, Reaction, Reactor, ReactorsRow};
 #[doc(hidden)]
+pub use message::mentions::MentionsRow;
+#[doc(hidden)]
 pub use message::requests::RequestsRow;
 #[doc(hidden)]
 pub use message::seq_page::{PagedSeqs, SeqPage};

@@ -106,7 +106,7 @@ tables! {
     /// An account's external id. It is stored on the shard that holds the account.
     #[doc(hidden)]
     51 => external_ids: ExternalId(user: UserId) -> ExternalIdRow,
-        digest 51, cache 4, parts 256, text true;
+        digest 51, cache 3, parts 256, text true;
     /// A user's latest requests in a conversation that appended no record.
     #[doc(hidden)]
     52 => requests: Requests(conversation: ConversationId, user: UserId) -> RequestsRow,
@@ -130,4 +130,8 @@ tables! {
     /// When a user was last connected. It is stored on the shard that holds their account.
     62 => last_seen: LastSeen(user: UserId) -> LastSeenRow,
         digest 62, cache 1, parts 256, text false;
+    /// The pages of a conversation's records that mention a user, or everyone.
+    #[doc(hidden)]
+    63 => mentions: Mentions(conversation: ConversationId, user: UserId) -> MentionsRow,
+        digest 63, cache 1, parts 256, text false;
 }

@@ -2,8 +2,8 @@
 
 use crate::row::{
     BanRow, Changed, ChangesRow, ConversationRow, ExternalIdRow, IdentityRow, InboxRow, KeyLogItemKind, KeyLogRow,
-    LastSeenRow, MediaPage, MediaRow, MemberRow, NameRow, PushTokensRow, ReactorsRow, RelationRow, ReportRow,
-    ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow, UserRow, UserShardsRow, WatcherRow,
+    LastSeenRow, MediaPage, MediaRow, MemberRow, MentionsRow, NameRow, PushTokensRow, ReactorsRow, RelationRow,
+    ReportRow, ReportedContent, RequestsRow, SeqPage, ThreadRow, UploadsRow, UserRow, UserShardsRow, WatcherRow,
 };
 use crate::table::Weigh;
 
@@ -134,6 +134,12 @@ impl Weigh for MediaPage {
 impl Weigh for RequestsRow {
     fn heap_bytes(&self) -> usize {
         size_of_val(&self.requests[..])
+    }
+}
+
+impl Weigh for MentionsRow {
+    fn heap_bytes(&self) -> usize {
+        size_of_val(&self.pages[..])
     }
 }
 

@@ -93,7 +93,9 @@ pub use crate::row::{
 #[doc(hidden)]
 pub use crate::row::{CallDevice, OpenCall, OpenCalls};
 #[doc(hidden)]
-pub use crate::row::{DailyCount, MediaPage, OpenStreams, PagedSeqs, RequestsRow, SeqPage, ThreadReply, ThreadRow};
+pub use crate::row::{
+    DailyCount, MediaPage, MentionsRow, OpenStreams, PagedSeqs, RequestsRow, SeqPage, ThreadReply, ThreadRow,
+};
 #[doc(hidden)]
 pub use crate::row::{
     DeviceKeys, EncryptedFilter, Encryption, EnrolledDevice, IdentityRow, KeyLogItem, KeyLogItemKind, KeyLogRow,

@@ -12,6 +12,7 @@ mod group;
 mod key;
 mod media;
 mod member;
+mod mentions;
 mod message;
 mod place_index;
 mod push;

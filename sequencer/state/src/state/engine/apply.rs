@@ -16,7 +16,7 @@ use logstore::id::{
 };
 use logstore::{BodyPlace, RecordKind};
 
-use super::keys::{keys_of_send, keys_of_thread, keys_of_watcher};
+use super::keys::{keys_of_mentions, keys_of_send, keys_of_thread, keys_of_watcher};
 use super::prefetch_sends::SendPrefetcher;
 use crate::command::batch::{self, CommandView};
 use crate::row::{ConversationRow, Floor, Key, MergedSpan, OwnRow};
@@ -307,6 +307,7 @@ impl ShardState {
                 keys_of_send(conversation, sender, touch);
                 if send.kind().has_extras() {
                     keys_of_thread(conversation, send.thread(), touch);
+                    keys_of_mentions(conversation, send.kind(), send.content(), touch);
                 }
                 if self.may_have_watchers_posting(conversation) {
                     keys_of_watcher(conversation, sender, touch);

@@ -4,12 +4,14 @@
 //! The shard's metadata row, its outboxes and its inboxes are always in memory, so they never need loading.
 //! Their keys are reported anyway, so that each command's key list is complete.
 
+use logstore::RecordKind;
 use logstore::id::{ConversationId, ConversationName, SeqId, UserId};
 use skein_model::ThreadedExtras;
 
 use super::member_index::direct_conversation_users;
 use crate::row::{
-    AuditLog, Key, KeyLogRow, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue, SeqPage,
+    AuditLog, Key, KeyLogRow, MentionsRow, PushTokensRow, Reactor, ReactorsRow, ReportKey, ReportLog, ReportQueue,
+    SeqPage,
 };
 use crate::state::claimed;
 use crate::{
@@ -24,6 +26,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         Command::Send(send) => {
             keys_of_send(send.conversation, send.sender, touch);
             keys_of_thread(send.conversation, ThreadedExtras::root_of(send.kind, &send.body), touch);
+            keys_of_mentions(send.conversation, send.kind, &send.body, touch);
             keys_of_watcher(send.conversation, send.sender, touch);
         }
         Command::ClaimName { name, looks, .. } => touch(Key::Name(claimed(name, looks).to_owned())),
@@ -91,6 +94,7 @@ pub fn keys(command: &Command, touch: &mut impl FnMut(Key)) {
         }
         Command::Edit(edit) => {
             keys_of_edit_or_reaction(edit.conversation, edit.actor, edit.seq, touch);
+            keys_of_mentions(edit.conversation, edit.kind, &edit.content, touch);
             keys_of_watcher(edit.conversation, edit.actor, touch);
         }
         Command::React(react) => {
@@ -188,6 +192,17 @@ pub(in crate::state) fn keys_of_thread(conversation: ConversationId, root: Optio
     if let Some(root) = root {
         touch(Key::thread(conversation, root));
     }
+}
+
+/// Calls `touch` with the keys that a message or an edit uses besides, if its content mentions anyone.
+#[inline(never)]
+pub(in crate::state) fn keys_of_mentions(
+    conversation: ConversationId,
+    kind: RecordKind,
+    body: &[u8],
+    touch: &mut impl FnMut(Key),
+) {
+    MentionsRow::mentioned_by(kind, body).into_iter().for_each(|user| touch(Key::Mentions(conversation, user)));
 }
 
 /// Calls `touch` with the keys that a write uses besides, if its author may be a watcher of a room.

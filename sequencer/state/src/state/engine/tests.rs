@@ -20,7 +20,7 @@ use crate::row::*;
 use crate::state::{OutboxRow, Rebuild, ShardState, StateSource};
 use crate::{BatchBuilder, Command, Effect, Level, Outcome, Redaction};
 
-const DIGEST: u128 = 0x695f_b55f_9d7c_dfcc_e6f4_63fd_4abb_1c6e;
+const DIGEST: u128 = 0x3d98_d97a_a934_07ff_6997_2d6d_0852_e6bf;
 /// The digest of the same state in release 0.3.0, which lacks the later kinds of row.
 const DIGEST_0_3: u128 = 0x5ae4_5410_87e8_255b_8f5e_b8ba_3998_5634;
 
@@ -72,7 +72,8 @@ fn a_state_without_newer_rows_has_the_digest_of_release_0_3() {
                 | Key::Watcher(..)
                 | Key::Identity(..)
                 | Key::KeyLog(..)
-                | Key::LastSeen(..))
+                | Key::LastSeen(..)
+                | Key::Mentions(..))
         )
     });
     assert_eq!(ShardState::from_rows(SHARD, rows).unwrap().digest(), DIGEST_0_3);
@@ -157,6 +158,7 @@ fn add_message_rows(state: &mut ShardState) {
     state.tables.requests.insert((GROUP, ANN), RequestsRow { requests: vec![(9, BodyHash(10))] });
     let reply = ThreadReply { seq: SeqId(400), sender: ANN, index: LogIndex(7), time: NOW, sent_at: TimeMs(11) };
     state.tables.threads.insert((GROUP, seq, 0), ThreadRow { page_ends: vec![SeqId(300)], replies: vec![reply] });
+    state.tables.mentions.insert((GROUP, ANN), MentionsRow { pages: vec![2, 5] });
     state.tables.watchers.insert((GROUP, ANN), WatcherRow { wrote_at: NOW });
     state.unsealed_recalls.extend([(GROUP, SeqId(34)), (GROUP, seq)]);
     state.tables.media.insert(FILE, MediaRow { owner: ANN, until: NOW, pages: 4, ..MediaRow::default() });

@@ -23,9 +23,9 @@ use super::member_index::direct_conversation_users;
 use super::tables::TableRow;
 use crate::row::{
     Ban, BanRow, ChangesRow, ClusterMetadata, ConversationRow, DirectRow, EnrolledDevice, ExternalIdRow, IdentityRow,
-    InboxRow, Key, KeyLogRow, MediaPage, MediaRow, MemberRow, NameRow, PlaceIndexStage, PushToken, PushTokensRow,
-    ReactorsRow, RelationRow, ReportKey, ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, ThreadRow, UploadsRow,
-    UserRow, UserShardsRow,
+    InboxRow, Key, KeyLogRow, MediaPage, MediaRow, MemberRow, MentionsRow, NameRow, PlaceIndexStage, PushToken,
+    PushTokensRow, ReactorsRow, RelationRow, ReportKey, ReportRow, Role, SYSTEM_USER, SeqPage, ShardTable, ThreadRow,
+    UploadsRow, UserRow, UserShardsRow,
 };
 use crate::state::ShardState;
 use crate::state::engine::row::Row;
@@ -316,6 +316,13 @@ impl<'a> StateView<'a> {
     #[doc(hidden)]
     pub fn thread_page(&self, conversation: ConversationId, root: SeqId, page: u32) -> Option<&'a ThreadRow> {
         self.get(&self.state.tables.threads, &(conversation, root, page))
+    }
+
+    /// The newest pages of a conversation that mention `user`, or [`MentionsRow::EVERYONE`], in ascending order.
+    #[doc(hidden)]
+    pub fn mention_pages(&self, conversation: ConversationId, user: UserId) -> &'a [u64] {
+        let row: Option<&'a MentionsRow> = self.get(&self.state.tables.mentions, &(conversation, user));
+        row.map_or(&[], |row| &row.pages)
     }
 
     /// An account's identity and devices, if this shard stores the account.

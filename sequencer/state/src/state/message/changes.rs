@@ -80,6 +80,7 @@ impl ShardState {
         self.unsealed_bytes += UNSEALED_RECORD_OVERHEAD_BYTES + len as u64;
         self.dedup.insert(self.dedup.hash(&key), &key, &stored, asked);
         self.message_changes_mut(key.conversation, edit.seq).edits.push(stored.seq);
+        self.add_mentions(key.conversation, stored.seq, edit.kind, &edit.content);
         Ok(Outcome::Sent(stored))
     }
 

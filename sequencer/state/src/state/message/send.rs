@@ -82,6 +82,9 @@ impl ShardState {
         if let Some((root, appended)) = root.zip(out.records.last()) {
             self.add_reply(root, &appended.head);
         }
+        if let Outcome::Sent(stored) = &outcome {
+            self.add_mentions(send.conversation(), stored.seq, send.kind(), send.content());
+        }
         Ok(outcome)
     }
 

@@ -25,6 +25,7 @@ mod levels;
 mod lifetimes;
 mod log;
 mod media;
+mod mentions;
 mod merges;
 mod metadata;
 mod moderation;

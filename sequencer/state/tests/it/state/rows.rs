@@ -76,6 +76,7 @@ fn any_key() -> impl Strategy<Value = Key> {
         (any_id(), any::<u32>()).prop_map(|(media, page)| Key::MediaPage(MediaId(media), page)),
         any_report_key().prop_map(Key::Reports),
         (any_conversation_id(), any_user_id()).prop_map(|(conversation, user)| Key::Requests(conversation, user)),
+        (any_conversation_id(), any_user_id()).prop_map(|(conversation, user)| Key::Mentions(conversation, user)),
         (any_conversation_id(), any_id(), any::<u32>()).prop_map(|(id, root, page)| Key::Thread(id, SeqId(root), page)),
         (any_conversation_id(), any_user_id()).prop_map(|(group, user)| Key::Watcher(group, user)),
         any_user_id().prop_map(Key::Identity),

@@ -5,8 +5,8 @@ use logstore::id::SeqId;
 use crate::torture::conversation_history::{ConversationHistory, ObservedUnreadCount};
 use crate::torture::finding::{Finding, Findings};
 
-/// The most unread records for which a replica's unread count is exact. Above this, the count also includes the user's
-/// own messages, so it is not checked.
+/// The most unread records for which a replica's unread count is exact. Above this, the count is only a lower
+/// bound, so it is not checked.
 const EXACT_UNREAD_COUNT_MAX: u64 = 100_000;
 
 pub fn check(history: &ConversationHistory<'_>, findings: &mut Findings) {
