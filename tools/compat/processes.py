@@ -57,15 +57,19 @@ class Skein:
         answer: Json = json.loads(self.run("call", operation, json.dumps(request), *key, token=token, codes=codes))
         return answer
 
+    def post(self, operation: str, request: Json, bearer: str) -> Json:
+        """Over HTTP, which also takes a service key."""
+        url, headers = f"http://{self.http}/v1/{operation}", {"Authorization": f"Bearer {bearer}"}
+        with loopback_http.open(
+            urllib.request.Request(url, json.dumps(request).encode(), headers), timeout=60
+        ) as reply:
+            answer: Json = json.load(reply)
+        return answer
+
     def call_many(self, operation: str, requests: list[Json], token: str) -> None:
-        """Over HTTP and in any order, which is much quicker than a process for each request."""
-
-        def post(request: Json) -> None:
-            url, headers = f"http://{self.http}/v1/{operation}", {"Authorization": f"Bearer {token}"}
-            loopback_http.open(urllib.request.Request(url, json.dumps(request).encode(), headers), timeout=60).close()
-
+        """In any order, and much quicker than a process for each request."""
         with ThreadPoolExecutor(8) as pool:
-            list(pool.map(post, requests))
+            list(pool.map(lambda request: self.post(operation, request, token), requests))
 
 
 class Server:

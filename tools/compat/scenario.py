@@ -63,6 +63,7 @@ class Round:
         self.rooms()
         self.reopened_room()
         self.requests_without_records()
+        self.strangers_and_mentions()
         # It takes a thousand commands, so only the round that is both sealed and in the backups' log has it.
         if self.number == 2:
             self.paged_hidden_records()
@@ -518,6 +519,28 @@ class Round:
         self.call("ann", "group.add", **members, request_id=request_id)
         self.call("ann", "group.kick", **members)
         self.check("ann", "group.add", {**members, "request_id": request_id})
+
+    def strangers_and_mentions(self) -> None:
+        """Level 12. `shy` blocks a bot's owner, has not answered a stranger, and has unread mentions."""
+        for who in ["shy", "stranger", "owner"]:
+            self.register(who)
+        shy = self.ids["shy"]
+        self.call("owner", "bot.create", name=self.name("blocked-bot"))
+        self.call("shy", "block.add", user=self.ids["owner"])
+        unanswered = self.open("stranger", "shy")
+        read = self.send("stranger", unanswered, "hello")
+        self.call("shy", "receipt.read", moves=[{"conversation": unanswered, "seq_id": read}])
+        group = self.group("Mentioning", "shy")
+        first = self.send("ann", group, "for one", extras={"mentions": [shy]})
+        self.send("ann", group, "for all", extras={"mentions_all": True, "reply_to": {"seq_id": first}})
+        key = self.skein.call("service_key.create", {"name": self.name("minter"), "scopes": ["tokens"]})["key"]
+        minted = self.skein.post("user.mint_tokens", {"names": [self.name("shy")]}, key)
+        self.tokens["phone"] = minted["tokens"][0]["access_token"]
+        self.call("phone", "device.register", device="phone", provider="log", token=self.name("minted-token"))
+        self.check("shy", "block.list", {})
+        self.check("stranger", "receipt.who", {"conversation": unanswered, "seq_id": read})
+        self.check("shy", "conversation.list", {}, ignore=["as_of"])
+        self.check_history("shy", group)
 
     def avatars(self) -> None:
         group, picture = self.group("Pictured", "ben"), self.scratch / "avatar.png"
