@@ -2,7 +2,8 @@
 //! configuration keys, routes, operations, error codes, protocol fields and metric names.
 //!
 //! `tests/interface.txt` lists these names, one per line, and may only grow; `.ci/run` checks this against the git
-//! history. After adding to the interface, run this test with `UPDATE_INTERFACE=1` and commit the file.
+//! history. After adding to the interface, run this test with `UPDATE_INTERFACE=1` and commit the file. A name that is
+//! taken away on purpose is also listed in `tests/interface-removed.txt`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -23,10 +24,12 @@ fn the_interface_only_grows() {
     let path = workspace().join("tools/tests/interface.txt");
     let pinned: InterfaceNames = std::fs::read_to_string(&path).unwrap().lines().map(str::to_owned).collect();
     let current = current_interface_names();
-    let removed: Vec<_> = pinned.difference(&current).collect();
-    assert!(removed.is_empty(), "these were released and must keep working, if need be as aliases: {removed:#?}");
+    let removed: Vec<_> = pinned.difference(&current).map(String::as_str).collect();
+    let declared = include_str!("../../tests/interface-removed.txt").lines().filter(|line| !line.starts_with('#'));
+    assert_eq!(removed, Vec::from_iter(declared), "a released name may go only with an upgrade step in the changelog");
     if std::env::var_os("UPDATE_INTERFACE").is_some() {
-        return std::fs::write(path, current.into_iter().map(|name| name + "\n").collect::<String>()).unwrap();
+        return std::fs::write(path, current.union(&pinned).map(|name| format!("{name}\n")).collect::<String>())
+            .unwrap();
     }
     let added: Vec<_> = current.difference(&pinned).collect();
     assert!(added.is_empty(), "pin these by running this test with UPDATE_INTERFACE=1: {added:#?}");
