@@ -73,6 +73,9 @@ class Run:
         self.group = self.call(OWNER, "group.create", {"name": "team", "members": others})["conversation"]
         self.call(OWNER, "conversation.encrypt", {"conversation": self.group})
         self.take_steps()
+        if not self.is_cluster:
+            # The restore has ended the registration.
+            search.register_phone(SLEEPER)
         for user in USERS[1:]:
             self.change("group.add", user)
         self.send(self.members[0])
@@ -168,9 +171,15 @@ class Run:
         self.saved = list(self.members)
 
     def restore(self) -> None:
-        self.cluster.restore("--keep-sessions")
+        """A device that the backup knows keeps its keys, so it signs in again without the recovery key."""
         for member in self.members:
-            if member not in self.saved:
+            member.device.kill()
+        self.cluster.restore()
+        self.api.sign_in_again()
+        for member in self.members:
+            if member in self.saved:
+                member.device.tokens, member.device.has_new_sign_in = self.api.login(member.user), True
+            else:
                 self.enroll(member)
 
     def check(self) -> int:

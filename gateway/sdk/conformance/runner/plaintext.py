@@ -48,10 +48,13 @@ class PlaintextSearch:
         """Turns webhooks on, and notifications for a user who stays offline. Then sends them the ordinary word."""
         api = self.world.api
         self.world.cluster.administer("webhook", "set", "test", f"{self.url}/webhooks", "--secret-stdin", stdin=SECRET)
-        api.call(offline, "device.register", {"device": "phone", "provider": "test", "token": "token"})
+        self.register_phone(offline)
         chat = api.call(sender, "conversation.open", {"user": api.user_id(offline)})["conversation"]
         api.send(sender, chat, [CONTROL])
         self.await_notification(CONTROL)
+
+    def register_phone(self, user: str) -> None:
+        self.world.api.call(user, "device.register", {"device": "phone", "provider": "test", "token": "token"})
 
     def await_notification(self, text: str) -> None:
         def check() -> None:
