@@ -101,7 +101,14 @@ impl Level {
                 "a late retry of a request that changed nothing does not undo a later change",
                 "the reactions to removed messages, and the texts that a moderator removes, leave the disk",
             ],
-            Level::TWELFTH => &["the formats of release 0.5.0"],
+            Level::TWELFTH => &[
+                "a quote is stored without its text, and compaction drops the quoted texts of earlier levels",
+                "a deletion or an erasure that has begun finishes by itself, and unused uploads of keys expire",
+                "revoking a key also ends its push registrations and encryption devices",
+                "a device notices if the server has started from an old disk",
+                "blocks cover bots, and strangers see no presence, receipts or typing",
+                "last-seen times and old unread mentions are kept",
+            ],
             _ => &[],
         }
     }
