@@ -118,7 +118,7 @@ operations! {
         /// Reads a page of a conversation's records, or of the replies in one thread.
         History = 21, "message.history", History => HistoryReply, User, Reads,
             service_scope Moderation,
-            refuses NoSuchConversation BadRange,
+            refuses NoSuchConversation NotMember BadRange,
             limits history_records history_span thread_counted_replies,
             handler conversation::history;
         /// Recalls a message, removing its content for everyone. An administrator can recall any message, in its
@@ -151,7 +151,7 @@ operations! {
         /// Lists a message's versions, oldest first.
         ListVersions = 26, "message.versions", ListVersions => HistoryReply, User, Reads,
             service_scope Moderation,
-            refuses NoSuchConversation NotAllowed BadRange,
+            refuses NoSuchConversation NotMember NotAllowed BadRange,
             handler message::changes::versions;
         /// Lists the users who reacted to a message, with their reactions.
         ListReactors = 27, "message.reactors", ListReactors => ReactorList, User, Reads,

@@ -218,7 +218,8 @@ async fn a_bot_reads_and_writes_a_room_only_as_a_member() {
         let history = connection.call::<proto::HistoryReply>(Operation::History, &all).await.unwrap_or_default();
         assert_eq!(texts(&history.records).pop(), is_member.then(|| "beep".into()));
         let thread = proto::History { thread: seq_id, ..all };
-        assert!(connection.call::<proto::HistoryReply>(Operation::History, &thread).await.is_err());
+        let refused = connection.call::<proto::HistoryReply>(Operation::History, &thread).await.unwrap_err();
+        assert_eq!(code_of(&refused), Code::NotMember);
         let versions = proto::ListVersions { conversation: room, seq_id, from_seq: 0 };
         let refused = connection.call::<proto::HistoryReply>(Operation::ListVersions, &versions).await.unwrap_err();
         assert_eq!(code_of(&refused), Code::NotMember);

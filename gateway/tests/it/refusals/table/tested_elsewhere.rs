@@ -17,7 +17,7 @@ pub const ELSEWHERE: &[Elsewhere] = &[
     ),
     (
         &[Code::NotMember],
-        "group.watch",
+        "group.watch message.history message.versions",
         "a bot outside the room",
         "gateway/tests/it/rooms.rs",
         "a_bot_reads_and_writes_a_room_only_as_a_member",
