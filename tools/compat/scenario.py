@@ -537,7 +537,7 @@ class Round:
         minted = self.skein.post("user.mint_tokens", {"names": [self.name("shy")]}, key)
         self.tokens["phone"] = minted["tokens"][0]["access_token"]
         self.call("phone", "device.register", device="phone", provider="log", token=self.name("minted-token"))
-        self.check("shy", "block.list", {})
+        self.check("shy", "block.list", {}, ignore=["as_of"])
         self.check("stranger", "receipt.who", {"conversation": unanswered, "seq_id": read})
         self.check("shy", "conversation.list", {}, ignore=["as_of"])
         self.check_history("shy", group)

@@ -24,7 +24,7 @@ use crate::dev_cluster::DevCluster;
 use crate::support::ports::free_addresses;
 use crate::support::process::wait_for_command;
 use crate::support::search::found_in_files;
-use crate::support::test_node::{TestNode, client_options, run_to_exit};
+use crate::support::test_node::{TestNode, client_options, run_to_exit, snapshot};
 
 /// One module of tests for each released format. Its attributes apply to the tests that restore or import.
 macro_rules! fixture_tests {
@@ -198,6 +198,25 @@ fn a_node_of_level_11_keeps_its_calls() {
     assert_eq!(checks.len(), 4);
     assert_exports(&env, &fixture.path().join("data.jsonl"));
     assert_responses(&env, &checks);
+}
+
+/// This fixture has `strangers_and_mentions` of each round, with a file, a deleted owner of a bot and a restart. The first
+/// round is sealed, after the erasure of an unused upload of keys.
+#[test]
+fn a_node_of_level_12_keeps_its_strangers_mentions_and_files() {
+    let (fixture, mut env) = (unpack("v12-privacy", "node"), unstarted_node());
+    env.data_at(&fixture.path().join("data"));
+    env.admin(&["log", "verify", "--deep"]);
+    env.start();
+    let checks = json_lines(&std::fs::read_to_string(fixture.path().join("answers.jsonl")).unwrap());
+    assert_eq!(checks.len(), 8);
+    assert_exports(&env, &fixture.path().join("data.jsonl"));
+    for node in [env.imported(&fixture.path().join("data.jsonl"), 2), env] {
+        assert_responses(&node, &checks);
+        let mut files = Vec::from_iter(snapshot(&node.data().join("media/kept")).into_values().map(|(bytes, _)| bytes));
+        files.sort();
+        assert_eq!(files, [b"a file of round 1", b"a file of round 2"]);
+    }
 }
 
 fn assert_two_rounds_open(name: &str) {
