@@ -118,9 +118,8 @@ impl ShardState {
         standing: AccountStatus,
         index: LogIndex,
     ) -> Result<Outcome, Refusal> {
-        if standing.is_there() {
-            return Err(Refusal::NoSuchUser);
-        }
+        // Even a refusal puts the row into the next segment, which must be the same whichever release replays the log.
+        self.tables.users.get_mut(&user).filter(|_| !standing.is_there()).ok_or(Refusal::NoSuchUser)?;
         if self.is_resumable_deletion(standing) {
             self.own.unfinished.check_room(ConversationId::system(user))?;
             self.own.unfinished.begin(ConversationId::system(user), index);
