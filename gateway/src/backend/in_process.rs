@@ -48,7 +48,9 @@ impl LocalCore {
             Ok(missed) => return Ok(missed),
             Err(fault) => fault,
         };
-        match self.sequencer.handle(shard).and_then(|handle| handle.local()) {
+        // In read-only recovery, the cursor may be in the damaged part of the log, which other replicas still have.
+        match self.sequencer.handle(shard).and_then(|handle| handle.local()).filter(|_| !self.sequencer.is_read_only())
+        {
             Some(replica) => Err(SubscribeError::classify(fault, &replica, cursor).await),
             None => Err(SubscribeError::Refused(fault)),
         }
