@@ -65,6 +65,17 @@ fn an_import_keeps_attachments_and_avatars_for_those_who_could_see_them() {
 }
 
 #[test]
+fn an_export_leaves_the_files_of_a_compressed_earlier_one_alone() {
+    let node = signed_in(TestNode::new());
+    send_file(&node, "kept");
+    node.export("all.jsonl");
+    std::fs::rename(node.path("all.jsonl"), node.path("all.jsonl.gz")).unwrap();
+    let refusal = export(&node, node.path("all.jsonl").to_str().unwrap(), &["--no-media"]).ended_with(1);
+    assert!(refusal.stderr_text().contains("all.jsonl.gz"), "{refusal}");
+    assert_eq!(contents(&node.path("all.jsonl.files")), ["kept"]);
+}
+
+#[test]
 fn an_erased_users_files_leave_the_folder_and_are_not_imported() {
     let node = signed_in(TestNode::new());
     let [_, forwarded] = ["sent", "forwarded"].map(|content| send_file(&node, content));

@@ -161,6 +161,7 @@ fn describe_missing(files: u64) -> Option<String> {
 }
 
 fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
+    ExportFolder::check_is_not_shared(&args.out)?;
     let mut printer = Printer::new(globals);
     let selection = match args.conversations.is_empty() {
         true => ExportScope::All,

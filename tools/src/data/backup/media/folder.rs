@@ -1,6 +1,6 @@
 //! The folder beside a JSON Lines export that has the bytes of its files, laid out as in a backup directory.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use hashbrown::HashSet;
 use logstore::id::MediaId;
@@ -20,9 +20,21 @@ pub struct ExportFolder(pub Store);
 impl ExportFolder {
     /// The folder of `all.jsonl` is `all.jsonl.files`, also after the export has been compressed to `all.jsonl.gz`.
     pub fn beside(export: &Path) -> ExportFolder {
-        let is_compressed = export.extension().is_some_and(|extension| extension == "gz");
-        let export = if is_compressed { export.with_extension("") } else { export.to_owned() };
-        ExportFolder(Store::at(&export.with_added_extension("files")))
+        ExportFolder(Store::at(&uncompressed(export).with_added_extension("files")))
+    }
+
+    /// Fails if the compressed or uncompressed twin of `export` has files, which a new export would remove.
+    pub fn check_is_not_shared(export: &Path) -> anyhow::Result<()> {
+        let plain = uncompressed(export);
+        let twin = if plain == export { export.with_added_extension("gz") } else { plain.clone() };
+        let folder = plain.with_added_extension("files");
+        anyhow::ensure!(
+            !twin.exists() || !folder.exists(),
+            "{} has the files of {}: move both, or export to another path",
+            folder.display(),
+            twin.display()
+        );
+        Ok(())
     }
 
     /// Fetches those of `files` that the folder lacks. Returns how many the cluster could not deliver.
@@ -56,4 +68,9 @@ impl ExportFolder {
         }
         Ok(())
     }
+}
+
+fn uncompressed(export: &Path) -> PathBuf {
+    let is_compressed = export.extension().is_some_and(|extension| extension == "gz");
+    if is_compressed { export.with_extension("") } else { export.to_owned() }
 }
