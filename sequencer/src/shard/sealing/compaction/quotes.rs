@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use logstore::SegmentSet;
 use logstore::id::SegmentOrdinal;
-use logstore::segment::{SealedRecord, Segment};
+use logstore::segment::{Item, Segment};
 
 use super::drops::{self, SegmentAwaitingRewrite};
-use crate::redaction::{any_record_with_body, without_quoted_text};
+use crate::redaction::without_quoted_text;
 use crate::state::Layout;
 use crate::{Level, Result};
 
@@ -59,11 +59,10 @@ fn first_upgraded_segment(set: &SegmentSet) -> Result<Option<usize>> {
 }
 
 fn has_quoted_text(segment: &Arc<Segment>) -> Result<bool> {
-    let is_quoting =
-        |record: &SealedRecord| record.body.kept().is_some_and(|body| without_quoted_text(record.kind, body).is_some());
-    for row in segment.directory() {
-        let row = row?;
-        if any_record_with_body(segment, row.conversation, (row.first, row.last), &is_quoting)? {
+    for item in segment.items() {
+        if let Item::Record(record) = item?
+            && record.body.kept().is_some_and(|body| without_quoted_text(record.kind, body).is_some())
+        {
             return Ok(true);
         }
     }
