@@ -108,7 +108,7 @@ impl Keys {
         self.require_level()?;
         let unbound =
             || RequestError::new(Code::UnboundDevice, "this session has no device: call keys.bind or keys.enroll");
-        let home = self.core.home_shard_of(require_user(by)?);
+        let home = self.core.home_shard_of(require_user(by).map_err(|_| unbound())?);
         self.core.find_with_retry_after_catch_up(home, |state| bound_device(state, by)).await?.ok_or_else(unbound)
     }
 

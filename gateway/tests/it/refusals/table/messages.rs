@@ -381,7 +381,7 @@ pub const TABLE: &[Refusals] = &[
         &[("ada", r#"{"conversation": "$group", "key": "$sixteen", "excluded": $too_many_members}"#, Code::TooMany)],
     ),
     ("keys.share", &[("ada", r#"{"conversation": "$group", "data": {"pieces": 99}}"#, Code::TooLong)]),
-    ("keys.log", &[]),
+    ("keys.log", &[("boss", r#"{"conversation": "$group"}"#, Code::UnboundDevice)]),
     ("keys.read", &[]),
     (
         "receipt.delivered",
