@@ -3,7 +3,7 @@
 use logstore::RecordKind;
 use logstore::id::{ClientMsgId, ConversationId, SeqId, TimeMs, UserId};
 use skein_state::state::{
-    AccountStatus, Brought, Contact, Friendship, News, Person, SignalBody, StateView, WhoMayWrite, WhoSees,
+    AccountStatus, Brought, Contact, Friendship, Key, News, Person, SignalBody, StateView, WhoMayWrite, WhoSees,
 };
 use skein_state::{
     Applied, Command, ContactChange, CursorMove, FriendStep, GroupEdited, GroupSet, Joining, Level, Outcome, People,
@@ -403,6 +403,20 @@ fn a_disabled_account_cannot_open_sessions_and_a_deleted_one_never_can_again() {
     assert_eq!(cluster.apply_friend_step(b, a, FriendStep::End), Outcome::Done);
     cluster.settle();
     assert_eq!(cluster.friendship(b, a), Friendship::Nothing);
+}
+
+#[test]
+fn a_refused_change_of_a_deleted_account_puts_its_row_into_the_next_segment() {
+    let mut cluster = Cluster::new(1);
+    let user = cluster.account("ada");
+    let (log, set) = (&mut cluster.logs[0], |standing| people_command(People::SetStanding { user, standing }));
+    log.one(set(AccountStatus::Deleted));
+    log.state.keep_frozen();
+    log.seal_after(1);
+    assert_eq!(log.one(set(AccountStatus::Good)), refused(Refusal::NoSuchUser));
+    log.seal_after(1);
+    let frozen = log.state.frozen(log.state.generation() - 1).unwrap();
+    assert!(frozen.delta().any(|(key, _)| Key::decode(&key).unwrap() == Key::User(user)));
 }
 
 #[test]
