@@ -1,7 +1,8 @@
 //! Drops the quoted texts that replies were stored with below format level 12. Readers ignore those texts.
 //!
 //! Invariants: a compaction drops them all if the `Seal` that its plan names was applied at level 12 or later, so every
-//! replica drops the same. Only the segments that began below that level are searched.
+//! replica drops the same. Only the segment in which the shard reached that level is searched. The older ones are all
+//! rewritten, because a search that finds nothing leaves no trace, and would read them again after every start.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ pub(super) fn are_dropped_at(set: &SegmentSet, seal: SegmentOrdinal) -> Result<b
     Ok(drops::read_own_row(segment)?.is_some_and(|own| own.level >= Level::TWELFTH))
 }
 
-/// Adds to `found` the segments with quoted texts that no plan drops yet. Returns true once there can be no more such
+/// Adds to `found` the segments that may hold quoted texts which no plan drops yet. Returns true once there can be no more such
 /// segments. Reads files.
 pub(super) fn add_segments_with_quoted_texts(
     set: &SegmentSet,
@@ -32,11 +33,11 @@ pub(super) fn add_segments_with_quoted_texts(
 ) -> Result<bool> {
     let Some(upgraded) = first_upgraded_segment(set)? else { return Ok(false) };
     let (since, mut is_done) = (drops::time_of_notes(set, &set.segments()[upgraded]), true);
-    for segment in &set.segments()[..=upgraded] {
+    for (position, segment) in set.segments()[..=upgraded].iter().enumerate() {
         if are_dropped_at(set, layout.drops_of(segment.span().first))? {
             continue;
         }
-        match has_quoted_text(segment) {
+        match if position < upgraded { Ok(true) } else { has_quoted_text(segment) } {
             Ok(false) => continue,
             Ok(true) => _ = drops::mark_segment(found, segment, since),
             // The segment is searched again after its repair. Other removals must not wait for that.

@@ -103,9 +103,9 @@ fn the_quoted_texts_of_earlier_levels_leave_the_segments_from_level_12() {
 
     log.push(&[Command::Level(Level::TWELFTH)]);
     log.push_entries_for_one_segment(4);
-    assert_eq!(catch_up(&eager, &log), (vec![1], true));
+    assert_eq!(catch_up(&eager, &log), (vec![1, 2, 3], true));
 
-    log.push_merge_with_drops(1, 1, 0, 4);
+    (1..=3).for_each(|segment| log.push_merge_with_drops(segment, segment, 0, 4));
     log.push_entries_for_one_segment(5);
     for replica in [&eager, &lazy] {
         assert_eq!(catch_up(replica, &log), (vec![], false));
