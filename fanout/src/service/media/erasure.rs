@@ -42,13 +42,20 @@ impl Media {
         let (row, now) = shard.look(|state| (state.media(media).cloned(), state.confirmed_time())).await?;
         // A deleted file's row no longer names its owner, although a node that was down may still have a copy.
         let Some(row) = row.filter(|row| [erasure.user, UserId(0)].contains(&row.owner)) else { return Ok(false) };
-        if row.is_there() && row.idle_since > erasure.asked {
+        if row.is_there() && self.is_uploaded_after(&row, erasure.asked)? {
             return Ok(false);
         }
         if row.is_there() && self.release_unless_spared(media, row, now, erasure).await? {
             return Ok(true);
         }
         self.remove_everywhere(media).await.map(|()| false)
+    }
+
+    /// A row does not store when its upload began, but has two bounds for that. Releasing a reference moves `idle_since`,
+    /// and declaring the upload again moves `until`.
+    fn is_uploaded_after(&self, row: &MediaRow, time: TimeMs) -> Result<bool, RequestError> {
+        let declared = TimeMs(row.until.0.saturating_sub(self.policy()?.url_lifetime.as_millis() as u64));
+        Ok(row.idle_since.min(declared) > time)
     }
 
     /// Returns whether the file still has a reference.

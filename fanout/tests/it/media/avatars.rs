@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use fanout::{Code, Limits};
-use logstore::id::{ConversationId, MediaId, UserId};
-use sequencer::state::Profile;
+use logstore::id::{ConversationId, LogIndex, MediaId, UserId};
+use sequencer::state::{Erasure, Profile};
 use sequencer::{Command, GroupEdited, GroupSet, Joining, Level, MediaStep, People};
 use skein_test_support::wait_for;
 
@@ -217,4 +217,22 @@ async fn a_profile_set_before_the_upgrade_gets_its_avatar_afterwards() {
     assert!(story.can_download(eve, media).await);
     story.sweep_next_day().await;
     assert!(story.is_stored(media) && story.can_download(eve, media).await);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_erasure_deletes_an_avatar_that_an_interrupted_attempt_has_released() {
+    let story = Scenario::with_avatars(Limits::default()).await;
+    let [ann] = story.world.users(["ann"]).await;
+    let media = story.upload(ann, NO_CONVERSATION).await;
+    let home = story.world.replica_of_media(media);
+    let refer = MediaStep::ReferAvatar { media, of: ConversationId::system(ann), attempt: 1, avatars_max: 1 };
+    home.execute(Command::Media(Box::new(refer))).await.unwrap();
+    story.world.later(Duration::from_secs(1)).await;
+    let erasure = Erasure { user: ann, upto: LogIndex(0), asked: story.world.sequencer.clock().now() };
+    story.world.later(Duration::from_secs(1)).await;
+    home.execute(Command::Media(Box::new(MediaStep::ReleaseAvatar { media, attempt: 1 }))).await.unwrap();
+    home.seal().await.unwrap();
+
+    assert_eq!(story.world.services.media.erase_files(erasure).await, Ok(true));
+    assert!(!story.is_stored(media));
 }

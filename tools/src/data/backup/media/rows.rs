@@ -66,7 +66,8 @@ fn survives_erasure(
             }
         }
     }
-    Ok(row.idle_since > asked
+    // Releasing an older file's last reference moves `idle_since` too, but not the end of its upload.
+    Ok(row.idle_since.min(row.until) > asked
         || row.avatars.iter().any(|avatar| avatar.since > asked)
         || row.sending.iter().any(|(message, since)| is_spared(message.sender, *since)))
 }
