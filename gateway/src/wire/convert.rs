@@ -442,6 +442,7 @@ pub(crate) fn node_health(health: &sequencer::NodeHealth) -> proto::NodeHealth {
         scrubbed_files: health.scrubbed_files,
         scrub_findings: health.scrub_findings,
         warnings: Vec::new(),
+        unrepaired_media_files: 0,
     }
 }
 

@@ -171,6 +171,7 @@ fn local_node_report(core: &LocalCore) -> proto::NodeReport {
     let ailment = core.ailment().map(|reason| format!("waiting for {reason}"));
     let health = report.health.get_or_insert_default();
     health.problems.extend(ailment);
+    health.unrepaired_media_files = core.files.as_ref().map_or(0, |files| files.unrepaired_files());
     health.warnings = (core.warnings)();
     report
 }

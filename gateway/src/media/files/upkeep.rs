@@ -56,9 +56,14 @@ impl Files {
         Box::new(Upkeep(Arc::downgrade(self)))
     }
 
-    /// Tells the operator about the files that the latest scrub could not repair.
+    /// The number of corrupt files that the latest scrub could not repair.
+    pub(crate) fn unrepaired_files(&self) -> u32 {
+        self.unrepaired.load(Ordering::Relaxed).try_into().unwrap_or(u32::MAX)
+    }
+
+    /// Tells the operator about those files.
     pub(crate) fn corruption_warning(&self) -> Option<String> {
-        let count = self.unrepaired.load(Ordering::Relaxed);
+        let count = self.unrepaired_files();
         (count > 0)
             .then(|| format!("{count} media files are corrupt, and no node had an intact copy; the log names them"))
     }
@@ -98,6 +103,7 @@ impl Files {
         let was_corrupt = self.verify_or_repair(media, &row).await.unwrap_or_else(|fault| {
             tracing::error!(%fault, "cannot repair a corrupt media file");
             scrub.unrepaired += 1;
+            self.unrepaired.fetch_max(scrub.unrepaired, Ordering::Relaxed);
             true
         });
         Some(ScrubbedFile { bytes: row.about.size, was_corrupt })

@@ -32,6 +32,7 @@ struct ScrubRow {
     checked_files: u32,
     corrupt_files: u32,
     unrepaired_segments: u32,
+    unrepaired_media_files: u32,
     /// The reason why the node is not running a scrub (a check of all stored files), or why its progress is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     failure: Option<String>,
@@ -46,7 +47,8 @@ impl Row for ScrubRow {
             None if self.finished => "finished".into(),
             None => "running".into(),
         };
-        let counts = [self.checked_files, self.corrupt_files, self.unrepaired_segments].map(|count| count.to_string());
+        let unrepaired = self.unrepaired_segments.saturating_add(self.unrepaired_media_files);
+        let counts = [self.checked_files, self.corrupt_files, unrepaired].map(|count| count.to_string());
         [self.node.to_string(), state].into_iter().chain(counts).collect()
     }
 }
@@ -75,6 +77,7 @@ fn scrub_row(report: NodeReport, not_started: &[(NodeId, String)]) -> ScrubRow {
         checked_files: health.scrubbed_files,
         corrupt_files: health.scrub_findings,
         unrepaired_segments: health.unrepaired_segments,
+        unrepaired_media_files: health.unrepaired_media_files,
         failure,
     }
 }
@@ -84,6 +87,12 @@ fn verdict(rows: &[ScrubRow], has_waited: bool) -> Result<(), Failure> {
         return Err(Failure::Mismatch(
             "some corrupt segments are not repaired; `skein cluster status` says why".into(),
         ));
+    }
+    if let Some(row) = rows.iter().find(|row| has_waited && row.unrepaired_media_files > 0) {
+        let node = row.node;
+        return Err(Failure::Mismatch(format!(
+            "some media files have no intact copy; the log of node {node} names them"
+        )));
     }
     match rows.iter().find(|row| row.failure.is_some()) {
         Some(row) => Err(Failure::Refused(anyhow::anyhow!("node {} was not scrubbed", row.node))),

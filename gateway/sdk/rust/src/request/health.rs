@@ -16,6 +16,8 @@ pub struct NodeHealth {
     pub corrupt_segments: u32,
     /// The number of quarantined (corrupt) segments for which a repair attempt has failed.
     pub unrepaired_segments: u32,
+    /// The number of corrupt media files of which the last scrub has found no intact copy.
+    pub unrepaired_media_files: u32,
     /// Whether a scrub (a check of all stored files) is running or has been requested.
     pub is_scrubbing: bool,
     /// The number of files that the current or most recent scrub (integrity check of stored files) has checked.
@@ -32,6 +34,7 @@ impl From<proto::NodeHealth> for NodeHealth {
             problems: health.problems,
             corrupt_segments: health.corrupt_segments,
             unrepaired_segments: health.unrepaired_segments,
+            unrepaired_media_files: health.unrepaired_media_files,
             is_scrubbing: health.scrubbing,
             scrubbed_files: health.scrubbed_files,
             scrub_findings: health.scrub_findings,

@@ -169,6 +169,7 @@ async fn probe_live_shards(core: &LocalCore, caller: Caller, passive: bool) -> A
     };
     let mut health = convert::node_health(&health);
     health.problems.extend(sequencer.losses().await);
+    health.unrepaired_media_files = core.files.as_ref().map_or(0, |files| files.unrepaired_files());
     health.warnings = (core.warnings)();
     health.warnings.extend(crate::backend::local::gateway_status::warnings(sequencer, core.now()));
     // They name files and internal addresses.

@@ -183,6 +183,10 @@ fn a_new_disk_gets_the_files_and_a_scrub_repairs_them() {
     assert_eq!(Vec::from_iter(scrubbed.iter().map(|node| node["corrupt_files"].as_u64().unwrap())), [1, 0, 0]);
     assert_eq!(scene.holders(&files[0]), [1, 2, 3]);
     scene.wait_for_copies(&files, &[1, 2, 3]);
+
+    (1..=3).for_each(|node| write(files[2].path_in(&scene.cluster.data(node)), b"rot").unwrap());
+    let scrubbed = scene.cluster.command("scrub --wait").ended_with(5).json();
+    assert!(scrubbed.len() == 3 && scrubbed.iter().all(|node| node["unrepaired_media_files"] == 1), "{scrubbed:?}");
 }
 
 #[test]
