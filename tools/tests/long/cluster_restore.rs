@@ -206,6 +206,21 @@ fn a_point_in_time_is_restored_with_its_media_and_without_erased_data() {
 }
 
 #[test]
+fn no_cluster_is_founded_without_its_files_unless_that_is_allowed() {
+    let source = TestNode::new();
+    source.sign_in("alice");
+    upload(&source, "alice", b"duck");
+    let backups = source.path("backups");
+    source.admin(&["backup", "save", backups.to_str().unwrap(), "--no-media"]);
+
+    let mut restore = Restore::new(&backups, 1, None, "");
+    restore.assert_refused(1, "", "lacks 1 media files");
+    restore.cluster.assert_start_refused(1, &[], "was interrupted");
+    restore.common.push_str(" --allow-missing-media");
+    restore.finish().env.sign_in("alice");
+}
+
+#[test]
 fn nodes_with_other_options_are_refused_until_they_are_corrected() {
     let source = TestNode::new();
     let backups = source.path("backups");

@@ -24,6 +24,9 @@ pub struct RestoreArgs {
     /// With --nodes: place each shard on this many of them, 3 or 5 [default: every node holds every shard]
     #[arg(long, value_name = "N", requires = "nodes", conflicts_with = "join")]
     replicas: Option<u8>,
+    /// With --restore: start even if the backup lacks media files
+    #[arg(long, requires = "restore")]
+    allow_missing_media: bool,
     #[command(flatten)]
     selection: Selection,
 }
@@ -51,7 +54,7 @@ impl RestoreArgs {
             let with = if source.save.dev { "with" } else { "without" };
             return Err(Failure::Usage(format!("the backup was made {with} --dev, so restore it {with} --dev")));
         }
-        Ok(Some((role, backup_of(source, request, config)?)))
+        Ok(Some((role, backup_of(source, request, config, self.allow_missing_media)?)))
     }
 
     fn role(&self, config: &Config) -> Result<Role, &'static str> {
@@ -66,7 +69,7 @@ impl RestoreArgs {
     }
 }
 
-fn backup_of(source: Source, request: String, config: &Config) -> anyhow::Result<Backup> {
+fn backup_of(source: Source, request: String, config: &Config, allows_missing: bool) -> anyhow::Result<Backup> {
     let (dir, media_dir) = (config.data_dir.clone(), media_dir_of(config));
     Ok(Backup {
         request,
@@ -78,8 +81,10 @@ fn backup_of(source: Source, request: String, config: &Config) -> anyhow::Result
         table: source.table.clone(),
         write_share: Arc::new(move |share: &Share| {
             let restored = share::write(&source, share, &dir, &media_dir).map_err(|error| format!("{error:#}"))?;
-            if let Some(problem) = describe_missing_media(restored.media, &media_dir) {
-                tracing::error!("{problem}");
+            match describe_missing_media(restored.media, &media_dir) {
+                None => {}
+                Some(lacks) if allows_missing => tracing::warn!("this node {lacks}"),
+                Some(lacks) => return Err(format!("this node {lacks}; --allow-missing-media accepts that")),
             }
             Ok(restored.digests)
         }),

@@ -126,7 +126,8 @@ pub fn run(args: Args, printer: &mut Printer) -> Outcome {
         media_files: laid_out.media.files,
         missing_media_files: laid_out.media.missing,
     })?;
-    args.missing.report(describe_missing_media(laid_out.media, &media_dir))
+    let lacks = describe_missing_media(laid_out.media, &media_dir);
+    args.missing.report(lacks.map(|lacks| format!("the node is restored and can start, but {lacks}")))
 }
 
 pub(super) fn media_dir_of(config: &Config) -> PathBuf {
@@ -134,10 +135,10 @@ pub(super) fn media_dir_of(config: &Config) -> PathBuf {
     if configured.as_os_str().is_empty() { config.data_dir.join("media") } else { configured.clone() }
 }
 
-/// Describes the files that the restore has lost, if there are any. Warns about those that no backup could have held.
+/// Completes the sentence "the node ..." if the restore has lost files. Warns about those that no backup could have held.
 pub(super) fn describe_missing_media(media: RestoredMedia, dir: &Path) -> Option<String> {
     let RestoredMedia { missing, elsewhere, is_damaged, .. } = media;
-    let lacks = format!("the node is restored and can start, but lacks {missing} media files");
+    let lacks = format!("lacks {missing} media files");
     if is_damaged {
         return Some(format!("{lacks}, because the backup is damaged (see `skein backup status --deep`)"));
     }
