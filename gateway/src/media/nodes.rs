@@ -46,6 +46,8 @@ pub(crate) struct Peer {
     pub(crate) url: Option<String>,
     /// `None` if it has media disabled.
     pub(crate) store: Option<StoreKind>,
+    /// Whether it has files from before an upgrade or a restore that may have no other copy yet.
+    pub(crate) has_only_copies: bool,
 }
 
 /// The other nodes of the cluster.
@@ -103,6 +105,10 @@ impl Nodes {
 
     pub(super) fn has_media(&self, node: NodeId) -> bool {
         node == self.here || self.peers.describe(node).is_none_or(|peer| peer.store.is_some())
+    }
+
+    pub(super) fn has_only_copies(&self, node: NodeId) -> bool {
+        self.peers.describe(node).is_some_and(|peer| peer.has_only_copies)
     }
 
     pub(super) fn has_bucket(&self, node: NodeId) -> bool {

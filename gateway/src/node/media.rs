@@ -15,8 +15,8 @@ use crate::backend::local::about::NodeInfo;
 use crate::config::Config;
 use crate::media::{self, Files, Nodes, StoreKind, UrlKey};
 
-/// Interval at which a node that has changed to S3 checks whether its directory still has files.
-const MIXED_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which a node checks whether its files have moved to S3, or have got their first copies.
+const FILES_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Opens the media store and starts serving it. Returns `None` if media is disabled.
 pub(super) fn start_media_store(
@@ -48,7 +48,8 @@ pub(super) fn start_media_store(
     Ok(Some(files))
 }
 
-/// Publishes the node's metadata with its kind of store, and again once its last file has moved to S3.
+/// Publishes the node's metadata with its kind of store. Does so again once its files have their first copies, and once
+/// the last of them has moved to S3.
 pub(super) async fn publish_metadata(about: NodeInfo, sequencer: Weak<Sequencer>, files: Weak<Files>) {
     loop {
         let store = match files.upgrade() {
@@ -57,11 +58,15 @@ pub(super) async fn publish_metadata(about: NodeInfo, sequencer: Weak<Sequencer>
             Some(files) if files.has_local_files().await == Ok(false) => Some(StoreKind::S3),
             Some(_) => Some(StoreKind::Mixed),
         };
-        about.clone().publish(store, sequencer.clone()).await;
-        if store != Some(StoreKind::Mixed) {
+        let may_have_only_copies = match files.upgrade() {
+            None => false,
+            Some(files) => files.may_have_only_copies().await,
+        };
+        let has_only_copies = about.clone().publish(store, may_have_only_copies, sequencer.clone()).await;
+        if store != Some(StoreKind::Mixed) && !has_only_copies {
             return;
         }
-        tokio::time::sleep(MIXED_POLL_INTERVAL).await;
+        tokio::time::sleep(FILES_POLL_INTERVAL).await;
         if files.strong_count() == 0 {
             return;
         }

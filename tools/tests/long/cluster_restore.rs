@@ -206,6 +206,29 @@ fn a_point_in_time_is_restored_with_its_media_and_without_erased_data() {
 }
 
 #[test]
+fn a_node_that_has_the_only_copy_of_a_file_is_not_replaced_while_it_is_down() {
+    let source = TestNode::new();
+    source.sign_in("alice");
+    let media = MediaId(upload(&source, "alice", b"duck").parse().unwrap());
+    source.save(&source.path("backups"));
+    // A restore puts the file on one node, and the others have no room to fetch it.
+    let mut cluster = Restore::new(&source.path("backups"), 3, None, "--set=media.keep_free=1000000GiB").finish();
+    cluster.wait_for_members(&[1, 2, 3]);
+    let has_file = |node: &u64| cluster.data(*node).join("media").join(gateway::media_file_path(media)).exists();
+    let holder = (1..=3).find(has_file).unwrap();
+    wait_for_command("another node to hear of the file", || {
+        !found_in_files(&cluster.data(holder % 3 + 1), &[r#""has_only_copies":true"#]).is_empty()
+    });
+    cluster.kill(holder);
+
+    let replace = format!("replace {holder} --dry-run");
+    wait_for_command("the replacement to be refused", || cluster.command(&replace).stderr_text().contains("only copy"));
+    wait_for_command("the loss to be accepted", || {
+        cluster.command(&format!("{replace} --give-up-media")).0.status.success()
+    });
+}
+
+#[test]
 fn no_cluster_is_founded_without_its_files_unless_that_is_allowed() {
     let source = TestNode::new();
     source.sign_in("alice");

@@ -156,7 +156,8 @@ impl Peers for FilePeers {
         let sequencer = self.sequencer.upgrade()?;
         let known = Some(NodeMetadata::of(node, &sequencer)).filter(|known| !known.version.is_empty())?;
         let store = NodeMetadata::media_store_of(node, &sequencer);
-        Some(Peer { url: Some(known.media).filter(|url| !url.is_empty()), store })
+        let has_only_copies = NodeMetadata::has_only_copies(node, &sequencer);
+        Some(Peer { url: Some(known.media).filter(|url| !url.is_empty()), store, has_only_copies })
     }
 
     fn call(&self, node: NodeId, call: FileCall, content: Option<Chunks>) -> BoxFuture<'static, FileResult> {

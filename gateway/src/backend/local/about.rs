@@ -49,6 +49,9 @@ struct Published {
     media_store: String,
     #[serde(default)]
     replicates_media: bool,
+    /// Whether the node may have the only copy of a file, as after an upgrade or a restore. Once false, it stays so.
+    #[serde(default)]
+    has_only_copies: bool,
 }
 
 impl Published {
@@ -74,6 +77,11 @@ impl NodeMetadata {
     pub(crate) fn has_unreplicated_media(node: NodeId, sequencer: &Sequencer) -> bool {
         let Published { media_store, replicates_media, .. } = Published::of(node, sequencer);
         !replicates_media && StoreKind::from_name(&media_store).is_some_and(|store| store != StoreKind::S3)
+    }
+
+    /// Whether `node` has files from before an upgrade or a restore, and has not yet seen that they have their copies.
+    pub(crate) fn has_only_copies(node: NodeId, sequencer: &Sequencer) -> bool {
+        Published::of(node, sequencer).has_only_copies
     }
 }
 
@@ -116,28 +124,50 @@ impl NodeInfo {
     /// Publishes this node's zone, roles, version and media details as cluster metadata, unless they are already
     /// stored. Keeps retrying for as long as the `Sequencer` exists.
     pub async fn tell(self, sequencer: Weak<Sequencer>) {
-        self.publish(None, sequencer).await;
+        self.publish(None, false, sequencer).await;
     }
 
-    /// Like [`NodeInfo::tell`], with the node's kind of media store.
-    pub(crate) async fn publish(self, store: Option<StoreKind>, sequencer: Weak<Sequencer>) {
-        let metadata = NodeMetadata {
-            zone: self.zone,
-            roles: role_names(&self.roles),
-            version: VERSION.into(),
-            media: self.media,
-        };
-        let known =
-            Published { metadata, media_store: store.map_or("", StoreKind::name).into(), replicates_media: true };
-        let known = serde_json::to_string(&known).expect("the node's details serialize to JSON");
+    /// Like [`NodeInfo::tell`], with the node's kind of media store. Returns whether the node counts as having the only
+    /// copy of a file: it `may_have_only_copies`, and has not published the opposite in an earlier run.
+    pub(crate) async fn publish(
+        self,
+        store: Option<StoreKind>,
+        may_have_only_copies: bool,
+        sequencer: Weak<Sequencer>,
+    ) -> bool {
         while let Some(sequencer) = sequencer.upgrade() {
-            match sequencer.tell(&metadata_key(self.node), Some(&known)).await {
-                Ok(()) => return,
+            match self.try_publish(store, may_have_only_copies, &sequencer).await {
+                Ok(has_only_copies) => return has_only_copies,
                 Err(error) => tracing::info!(%error, "cannot publish this node's details to the cluster yet"),
             }
             drop(sequencer);
             tokio::time::sleep(PUBLISH_RETRY_DELAY).await;
         }
+        false
+    }
+
+    async fn try_publish(
+        &self,
+        store: Option<StoreKind>,
+        may_have_only_copies: bool,
+        sequencer: &Sequencer,
+    ) -> Result<bool, sequencer::Error> {
+        if may_have_only_copies {
+            sequencer.current_facts().await?;
+        }
+        let former = Published::of(self.node, sequencer);
+        let has_only_copies = may_have_only_copies && (former.has_only_copies || !former.replicates_media);
+        let metadata = NodeMetadata {
+            zone: self.zone.clone(),
+            roles: role_names(&self.roles),
+            version: VERSION.into(),
+            media: self.media.clone(),
+        };
+        let media_store = store.map_or("", StoreKind::name).into();
+        let known = Published { metadata, media_store, replicates_media: true, has_only_copies };
+        let known = serde_json::to_string(&known).expect("the node's details serialize to JSON");
+        sequencer.tell(&metadata_key(self.node), Some(&known)).await?;
+        Ok(has_only_copies)
     }
 
     /// Builds the node's current status report.

@@ -35,6 +35,8 @@ const COPIES_ARRIVE_MS: u64 = 60_000;
 #[derive(Default)]
 pub(super) struct CatchUp {
     is_requested: AtomicBool,
+    /// Whether a comparison with all nodes has found no copy missing, since this process started.
+    has_seen_all_copies: AtomicBool,
     /// The other nodes that lack files, and have not been told.
     lagging: Mutex<BTreeSet<NodeId>>,
     /// The number of files that lack a copy on a running node.
@@ -81,6 +83,11 @@ impl Files {
         self.catch_up.short_files.load(Ordering::Relaxed)
     }
 
+    /// Whether this node has files, and this process has not yet seen that they have their copies.
+    pub(crate) async fn may_have_only_copies(&self) -> bool {
+        !self.catch_up.has_seen_all_copies.load(Ordering::Relaxed) && self.has_local_files().await != Ok(false)
+    }
+
     /// Completes the sentence "waiting for ...", if the files' copies are not known to be complete.
     pub(crate) fn copy_obstacle(&self) -> Option<String> {
         let failure = self.catch_up.failure.lock().clone();
@@ -116,6 +123,7 @@ impl Files {
             tracing::debug!(why, "cannot complete the copies of the media files; will retry");
         }
         round.is_complete = outcome.short_files == 0 && outcome.failure.is_none() && !outcome.is_outdated;
+        self.catch_up.has_seen_all_copies.fetch_or(round.is_complete && !outcome.is_partial, Ordering::Relaxed);
         let pause_max = if round.layout.is_awaited { AWAITED_PAUSE_MAX } else { PAUSE_MAX };
         let pause = if round.is_complete && !outcome.has_surplus { POLL_INTERVAL } else { 2 * round.pause };
         (round.compared, round.pause) = (Some(Instant::now()), pause.max(began.elapsed()).min(pause_max));

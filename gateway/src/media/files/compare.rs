@@ -40,6 +40,8 @@ pub(super) struct Outcome {
     pub(super) has_surplus: bool,
     /// Whether the comparison ended early, because the layout has changed.
     pub(super) is_outdated: bool,
+    /// Whether a node that should have copies was left out, because it is down or uses the bucket.
+    pub(super) is_partial: bool,
     pub(super) failure: Option<String>,
 }
 
@@ -79,6 +81,7 @@ impl Files {
             (misplaced, next) = comparison.next_page(from, &mut outcome).await;
             comparison.settle_all(misplaced, &mut outcome).await;
         }
+        outcome.is_partial |= !comparison.with_bucket.is_empty();
         if 2 * comparison.answering.len() <= staying {
             outcome.failure.get_or_insert_with(|| "most nodes do not answer".into());
         }
@@ -140,7 +143,7 @@ impl Comparison<'_> {
                     next = next.into_iter().chain(page.size).min();
                     self.answering.push(node);
                 }
-                Err(_) if self.may_be_silent(node) => {}
+                Err(_) if self.may_be_silent(node) => outcome.is_partial |= !self.layout.joining.contains(&node),
                 Err(fault) => {
                     outcome.failure = Some(format!("node {node} does not list its files ({})", fault.message))
                 }
@@ -163,8 +166,10 @@ impl Comparison<'_> {
     }
 
     fn may_be_silent(&self, node: NodeId) -> bool {
-        let is_away = !self.files.store.nodes.is_running(node) || self.layout.joining.contains(&node);
-        is_away && Some(node) != self.layout.needed
+        let nodes = &self.files.store.nodes;
+        let is_away = !nodes.is_running(node) || self.layout.joining.contains(&node);
+        let would_take_files = Some(node) == self.layout.leaving && nodes.has_only_copies(node);
+        is_away && Some(node) != self.layout.needed && !would_take_files
     }
 
     fn misplaced(&self, media: MediaId, sources: Vec<NodeId>) -> Option<Misplaced> {

@@ -34,35 +34,45 @@ pub(crate) async fn drain(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
 
 pub(crate) async fn remove(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::RemoveNode { node, dry_run, give_up_media } = parse(body)?;
-    let media = media_disposition(core, give_up_media)?;
+    let media = media_disposition(core, NodeId(node), give_up_media)?;
     start(core, Change::Remove { node: NodeId(node), media }, dry_run).await
 }
 
 pub(crate) async fn replace(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::ReplaceNode { node, dry_run, give_up_media, replacement } = parse(body)?;
-    let media = media_disposition(core, give_up_media)?;
+    let media = media_disposition(core, NodeId(node), give_up_media)?;
     start(core, Change::Replace { node: NodeId(node), with: optional_node(replacement), media }, dry_run).await
 }
 
 /// Decides whether a removal or replacement waits until the media files have their copies.
-fn media_disposition(core: &LocalCore, give_up: bool) -> Result<MediaDisposition, RequestError> {
+fn media_disposition(core: &LocalCore, leaving: NodeId, give_up: bool) -> Result<MediaDisposition, RequestError> {
     let sequencer = core.sequencer();
-    let older = sequencer.nodes().into_iter().find(|one| NodeMetadata::has_unreplicated_media(one.node, sequencer));
     let uses_s3 = |node| NodeMetadata::media_store_of(node, sequencer) == Some(StoreKind::S3);
-    match older.map(|one| one.node) {
+    match risk_to_files(core, leaving) {
         _ if give_up => Ok(MediaDisposition::GivenUp),
         _ if core.files.is_none() || sequencer.nodes().iter().all(|one| uses_s3(one.node)) => {
             Ok(MediaDisposition::NoFiles)
         }
         None => Ok(MediaDisposition::Replicated),
-        Some(node) => Err(RequestError::new(
+        Some(risk) => Err(RequestError::new(
             Code::NotAllowed,
-            format!(
-                "node {node} runs a release that does not replicate media files: upgrade it first, or accept the loss \
-                 of files with --give-up-media"
-            ),
+            format!("{risk}, or accept the loss of files with --give-up-media"),
         )),
     }
+}
+
+/// Says why the files of the node that is `leaving` might not get their copies, and what to do about it.
+fn risk_to_files(core: &LocalCore, leaving: NodeId) -> Option<String> {
+    let (sequencer, nodes) = (core.sequencer(), core.sequencer().nodes());
+    if let Some(older) = nodes.iter().find(|one| NodeMetadata::has_unreplicated_media(one.node, sequencer)) {
+        return Some(format!(
+            "node {} runs a release that does not replicate media files: upgrade it first",
+            older.node
+        ));
+    }
+    let is_down = leaving != core.about().node() && !sequencer.hears(leaving);
+    (is_down && nodes.iter().any(|one| one.node == leaving) && NodeMetadata::has_only_copies(leaving, sequencer))
+        .then(|| format!("node {leaving} is down, and may have the only copy of some media files: start it first"))
 }
 
 pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
