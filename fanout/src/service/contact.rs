@@ -42,6 +42,34 @@ pub struct Card {
     pub bot_of: Option<UserId>,
 }
 
+/// A change of a profile. A field that is `None` stays as it is.
+#[derive(Clone, Debug, Default)]
+pub struct ProfileUpdate {
+    /// The name to display.
+    pub nickname: Option<String>,
+    /// The media id of an upload, or any other text.
+    pub avatar: Option<String>,
+    /// The user's description of themselves.
+    pub bio: Option<String>,
+    /// Application-defined data.
+    pub extra: Option<String>,
+}
+
+impl ProfileUpdate {
+    fn keeps_a_field(&self) -> bool {
+        [&self.nickname, &self.avatar, &self.bio, &self.extra].iter().any(|field| field.is_none())
+    }
+
+    fn applied_to(self, profile: Profile) -> Profile {
+        Profile {
+            nickname: self.nickname.unwrap_or(profile.nickname),
+            avatar: self.avatar.unwrap_or(profile.avatar),
+            bio: self.bio.unwrap_or(profile.bio),
+            extra: self.extra.unwrap_or(profile.extra),
+        }
+    }
+}
+
 /// A page of a user's contacts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ContactPage {
@@ -82,14 +110,28 @@ impl Relations {
         self.core.map_users_on_home_shards(users, card).await
     }
 
-    /// Sets a user's profile.
+    /// Replaces a user's whole profile.
     pub async fn set_profile(&self, user: UserId, profile: Profile) -> Result<(), RequestError> {
+        let Profile { nickname, avatar, bio, extra } = profile;
+        let [nickname, avatar, bio, extra] = [nickname, avatar, bio, extra].map(Some);
+        self.update_profile(user, ProfileUpdate { nickname, avatar, bio, extra }).await
+    }
+
+    /// Changes the fields that `update` names. The others are read after the hook has answered, and written back.
+    pub async fn update_profile(&self, user: UserId, update: ProfileUpdate) -> Result<(), RequestError> {
+        let mut profile = update.clone().applied_to(Profile::default());
         check_text_length("a profile", profile.len(), self.core.limits.profile_bytes)?;
         name::check_profile_nickname(&profile.nickname)?;
         if !is_user_id(user) {
             return Err(no_such_user());
         }
         self.core.check_texts(user, None, &profile_texts(&profile)).await?;
+        if update.keeps_a_field() {
+            let read = |state: &StateView<'_>| state.user(user).map(|row| row.person().profile.clone());
+            profile =
+                update.applied_to(self.core.home_shard_of(user).read_linearizable(read).await?.unwrap_or_default());
+            check_text_length("a profile", profile.len(), self.core.limits.profile_bytes)?;
+        }
         let new_avatar = profile.avatar.clone();
         let change = self.core.propose_user_change(user, People::SetProfile { user, profile });
         avatar::set_avatar(&self.core, user, ConversationId::system(user), &new_avatar, change).await

@@ -79,7 +79,7 @@ pub use backend::{Backend, BroadcastStatus, GroupSummary, UserPage, UserSummary,
 pub use bot::{BotView, Bots, KeyGrant, is_api_key};
 #[doc(hidden)]
 pub use call::{CallTimeouts, CallView, Calls, Endpoint};
-pub use contact::{Card, ContactPage, ContactView, Relations, WantedContacts};
+pub use contact::{Card, ContactPage, ContactView, ProfileUpdate, Relations, WantedContacts};
 pub use conversation::erasure::{ErasureStatus, PendingErasure};
 pub use conversation::removal::{Removals, TrimDone};
 pub use conversation::retention::{RetentionPolicy, Swept};

@@ -407,7 +407,7 @@ operations! {
             refuses TooMany,
             limits find_users[GetProfiles.names GetProfiles.ids],
             handler account::profile::profiles;
-        /// Replaces the whole profile.
+        /// Changes the profile. The fields in `keep` stay, which in JSON are those that the request omits.
         SetProfile = 61, "profile.set", Profile => AccountReply, User, Repeats,
             refuses NoSuchUser TooLong LimitReached Declined Unchecked,
             limits profile_bytes[Profile.nickname Profile.avatar Profile.bio Profile.extra] media_messages,

@@ -405,3 +405,22 @@ async fn a_standalone_gateway_accepts_a_key_until_it_is_revoked() {
     gateway.drain().await;
     core.drain().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_profile_keeps_the_fields_that_a_request_omits() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let shop = Api::admin(&node).create_key("shop", ALL_SCOPES).await;
+    shop.create_user("ann").await;
+    for (request, expected) in [
+        (json!({"nickname": "Ann", "avatar": "a.png", "bio": "geese", "extra": "1"}), ["Ann", "a.png", "geese", "1"]),
+        (json!({"nickname": "Annie"}), ["Annie", "a.png", "geese", "1"]),
+        (json!({"avatar": "", "extra": "2"}), ["Annie", "", "geese", "2"]),
+        (json!({"bio": "ducks", "keep": 0}), ["", "", "ducks", ""]),
+    ] {
+        shop.acting_as("ann").ok("profile.set", request).await;
+        let profile = shop.ok("profile.get", json!({"names": ["ann"]})).await["profiles"][0].take();
+        assert_eq!(["nickname", "avatar", "bio", "extra"].map(|field| profile[field].as_str().unwrap()), expected);
+    }
+    node.drain().await;
+}

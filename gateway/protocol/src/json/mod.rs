@@ -38,6 +38,8 @@ const IDEMPOTENCY_KEY_FIELDS: [&str; 2] = ["request_id", "client_msg_id"];
 /// The fields whose 16-byte ids are written as 32 hexadecimal digits, which is how these ids are displayed elsewhere.
 /// Fields whose names end in `_id` are written as UUIDs instead.
 const HEX_ID_FIELDS: [&str; 5] = ["conversation", "except", "history", "digest", "import"];
+/// The fields of a profile, in the order of their bits in `Profile.keep`.
+const PROFILE_FIELDS: [&str; 4] = ["nickname", "avatar", "bio", "extra"];
 /// Suffix for the name of a text field that holds non-UTF-8 bytes.
 const BASE64_SUFFIX: &str = "_base64";
 
@@ -59,6 +61,11 @@ impl Body {
         // Protobuf cannot tell an omitted offset from 0, which asks for a replacement.
         if operation == Operation::FinishStream && json["offset"].is_null() && !body.has_field_by_name("replace") {
             body.set_field_by_name("replace", prost_reflect::Value::Bool(false));
+        }
+        // Nor can it tell an omitted text from an empty one, which clears a field.
+        if operation == Operation::SetProfile && !body.has_field_by_name("keep") {
+            let omitted = PROFILE_FIELDS.iter().enumerate().filter(|(_, name)| json[**name].is_null());
+            body.set_field_by_name("keep", prost_reflect::Value::U32(omitted.map(|(bit, _)| 1u32 << bit).sum()));
         }
         Ok(Body(body))
     }

@@ -1,7 +1,7 @@
 // The request and reply types of every operation, derived from the generated tables.
 
 import { type MessageInitShape, type MessageShape, create, fromBinary } from "@bufbuild/protobuf";
-import { checkType, toMessage } from "./arguments.js";
+import { checkType, isSet, toMessage } from "./arguments.js";
 import { operations, pushes } from "./generated/tables.js";
 
 /** The name of an operation, such as `group.create`. */
@@ -30,7 +30,15 @@ export function toRequest<O extends Operation>(operation: O, request: Request<O>
   if (!Object.prototype.hasOwnProperty.call(operations, operation)) {
     throw new TypeError(`there is no operation "${operation}"`);
   }
-  return toMessage(operations[operation].request, request ?? {}, `${operation}: request`) as Request<O>;
+  const message = toMessage(operations[operation].request, request ?? {}, `${operation}: request`);
+  if (operation === "profile.set") (message as { keep?: number }).keep ??= omittedProfileFields(request ?? {});
+  return message as Request<O>;
+}
+
+/** The value of `Profile.keep` with which the fields that a request omits stay as they are. */
+function omittedProfileFields(request: object): number {
+  const isOmitted = (name: string) => !isSet((request as Record<string, unknown>)[name]);
+  return ["nickname", "avatar", "bio", "extra"].reduce((keep, name, bit) => keep | (+isOmitted(name) << bit), 0);
 }
 
 /** Returns a copy of a request in which the id that makes retries idempotent is set, if the request has one. */

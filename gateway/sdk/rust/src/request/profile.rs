@@ -75,7 +75,7 @@ fn media_to_avatar_text(media: Option<MediaId>) -> String {
 }
 
 pub(crate) fn profile_from_wire(profile: proto::Profile) -> Profile {
-    let proto::Profile { user, name, nickname, avatar, bio, extra, bot_of } = profile;
+    let proto::Profile { user, name, nickname, avatar, bio, extra, bot_of, .. } = profile;
     let bot_of = (bot_of != 0).then_some(UserId(bot_of));
     Profile { user: UserId(user), name, nickname, avatar, bio, extra, bot_of }
 }

@@ -98,7 +98,7 @@ export class People {
   }
 
   async updateProfile(changes: Partial<Pick<proto.Profile, "nickname" | "bio" | "avatar">>): Promise<void> {
-    // `profile.set` replaces the whole profile, so start from the server's newest version.
+    // A server before 0.5.0 replaces the whole profile, so start from the server's newest version.
     const profile = await this.fetchProfile(this.session.user.id);
     if (!profile) throw new SkeinError("no_such_user", "this account has been deleted");
     await this.session.call("profile.set", { ...profile, ...changes });

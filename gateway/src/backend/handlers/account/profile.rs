@@ -1,7 +1,7 @@
 //! Handlers for user profiles.
 
 use bytes::{Bytes, BytesMut};
-use fanout::service::Card;
+use fanout::service::{Card, ProfileUpdate};
 use fanout::{Code, RequestError};
 use sequencer::state::Profile;
 
@@ -31,18 +31,19 @@ pub(crate) async fn profiles(core: &LocalCore, caller: Caller, body: Bytes) -> A
 }
 
 pub(crate) async fn set_profile(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
-    let proto::Profile { nickname, avatar, bio, extra, .. } = parse(body)?;
-    let avatar = match &core.files {
-        Some(files) => files.prepare_avatar(caller.user, avatar).await?,
-        None => avatar,
+    let proto::Profile { nickname, avatar, bio, extra, keep, .. } = parse(body)?;
+    let named = |bit: u32, text: String| (keep.unwrap_or(0) & bit == 0).then_some(text);
+    let avatar = match (&core.files, named(2, avatar)) {
+        (Some(files), Some(avatar)) => Some(files.prepare_avatar(caller.user, avatar).await?),
+        (_, avatar) => avatar,
     };
-    let profile = Profile { nickname, avatar, bio, extra };
-    core.services().relations.set_profile(caller.user, profile).await?;
+    let update = ProfileUpdate { nickname: named(1, nickname), avatar, bio: named(4, bio), extra: named(8, extra) };
+    core.services().relations.update_profile(caller.user, update).await?;
     Ok(BytesMut::new())
 }
 
 fn profile_to_proto(card: Card) -> proto::Profile {
     let Card { user, name, profile: Profile { nickname, avatar, bio, extra }, bot_of } = card;
     let bot_of = bot_of.map_or(0, |owner| owner.0);
-    proto::Profile { user: user.0, name, nickname, avatar, bio, extra, bot_of }
+    proto::Profile { user: user.0, name, nickname, avatar, bio, extra, bot_of, keep: None }
 }

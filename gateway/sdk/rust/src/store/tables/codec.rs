@@ -111,7 +111,7 @@ pub(super) fn encode_contact(contact: &Contact) -> Vec<u8> {
 pub(super) fn encode_profile(profile: &Profile) -> Vec<u8> {
     let Profile { user, name, nickname, avatar, bio, extra, bot_of } = profile.clone();
     let bot_of = bot_of.unwrap_or_default().0;
-    proto::Profile { user: user.0, name, nickname, avatar, bio, extra, bot_of }.encode_to_vec()
+    proto::Profile { user: user.0, name, nickname, avatar, bio, extra, bot_of, keep: None }.encode_to_vec()
 }
 
 pub(super) fn encode_refusal(refusal: &Refusal) -> Vec<u8> {
