@@ -62,6 +62,8 @@ pub(crate) enum Action {
     CatchUp = 12,
     /// Deletes a file that the log has marked for deletion.
     Delete = 13,
+    /// Verifies the node's copy, and replaces a corrupt one. With a download URL, every running node does so.
+    Repair = 14,
 }
 
 #[derive(Clone, prost::Message)]

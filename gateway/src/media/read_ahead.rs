@@ -1,7 +1,10 @@
 //! Reads a download's chunks in order, several at a time if each takes long, so that a store's delay does not limit the rate.
 //!
-//! Invariant: a download holds one chunk of its own, and further ones only from a budget that the process shares. When
-//! that is used up, downloads go on with one chunk at a time.
+//! Invariants:
+//!
+//! - A download holds one chunk of its own, and further ones only from a budget that the process shares. When that is
+//!   used up, downloads go on with one chunk at a time.
+//! - A verified download returns its last chunk only if the whole content is intact.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use fanout::RequestError;
+use ring::digest::{Context, SHA256};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
@@ -44,6 +48,8 @@ pub(crate) struct ReadAhead {
     client_due: Option<Instant>,
     pending: VecDeque<PendingChunk>,
     budget: ReadAheadBudget,
+    /// The digest of the chunks so far, and the one that the whole file must have, in hexadecimal.
+    digests: Option<(Context, String)>,
 }
 
 struct PendingChunk {
@@ -61,7 +67,13 @@ impl ReadAhead {
         part: Range<u64>,
         budget: ReadAheadBudget,
     ) -> ReadAhead {
-        ReadAhead { files, url, rest: part, window: 1, client_due: None, pending: VecDeque::new(), budget }
+        let pending = VecDeque::new();
+        ReadAhead { files, url, rest: part, window: 1, client_due: None, pending, budget, digests: None }
+    }
+
+    /// Verifies the content, which must be the whole file, if its SHA-256 is given.
+    pub(crate) fn verifying(self, digest: Option<String>) -> ReadAhead {
+        ReadAhead { digests: digest.map(|digest| (Context::new(&SHA256), digest)), ..self }
     }
 
     /// Returns the next chunk, or `None` at the end.
@@ -80,7 +92,23 @@ impl ReadAhead {
         }
         self.client_due = Some(Instant::now() + took.max(SLOW_READ));
         let bytes = reply?.bytes;
-        if bytes.len() as u64 == chunk.length { Ok(Some(bytes)) } else { Err(no_such_media()) }
+        if bytes.len() as u64 != chunk.length {
+            return Err(no_such_media());
+        }
+        if self.ends_corrupt_file(&bytes) {
+            // The client's next attempt then finds the file repaired.
+            self.files.call_signed(FileCall::signed(Action::Repair, &self.url), None).await?;
+            return Err(unavailable("the file was corrupt; download it again"));
+        }
+        Ok(Some(bytes))
+    }
+
+    /// Adds a chunk to the digest. Returns whether it is the last one, and the digest is wrong.
+    fn ends_corrupt_file(&mut self, chunk: &[u8]) -> bool {
+        let Some((seen, expected)) = &mut self.digests else { return false };
+        seen.update(chunk);
+        let is_last = self.rest.is_empty() && self.pending.is_empty();
+        is_last && base16ct::lower::encode_string(seen.clone().finish().as_ref()) != *expected
     }
 
     fn fill_window(&mut self) {

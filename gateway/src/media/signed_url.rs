@@ -41,6 +41,9 @@ pub(crate) struct SignedUrlParams {
     /// The upload's SHA-256, in hexadecimal.
     #[serde(default)]
     pub(crate) hash: String,
+    /// A download's SHA-256, in hexadecimal. Empty if a release before 0.5.0 has signed the URL.
+    #[serde(default)]
+    pub(crate) digest: String,
     /// MIME type.
     #[serde(rename = "type")]
     pub(crate) mime: String,
@@ -105,7 +108,7 @@ impl UrlKey {
     /// Returns the signed path and query for a download.
     pub(crate) fn download(&self, media: MediaId, about: &MediaAbout, until: TimeMs) -> String {
         let mut url = unsigned_url_prefix(media, about, until);
-        let _ = write!(url, "&name={}", percent_encode(&about.name));
+        let _ = write!(url, "&name={}&digest={}", percent_encode(&about.name), hex(&about.hash));
         self.sign("GET", url)
     }
 

@@ -138,9 +138,10 @@ impl Transfer {
         self.files.call_signed(call, Some(upload_content(body, self.patience.clone()))).await.map(drop)
     }
 
-    /// A response body that reads the file as it is consumed.
-    fn into_body(self, part: Range<u64>) -> Body {
+    /// A response body that reads the file as it is consumed. It breaks off before its end unless it has the `digest`.
+    fn into_body(self, part: Range<u64>, digest: Option<String>) -> Body {
         let chunks = ReadAhead::new(self.files.clone(), self.url.clone(), part, self.read_ahead.clone());
+        let chunks = chunks.verifying(digest);
         Body::from_stream(stream::try_unfold((self, chunks), |(transfer, mut chunks)| async move {
             transfer.patience.extend();
             Ok::<_, RequestError>(chunks.next().await?.map(|chunk| (chunk, (transfer, chunks))))
@@ -233,7 +234,8 @@ fn download(media: MediaId, len: u64, signed: &SignedUrlParams, request: &Parts,
         (X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
         (CONTENT_SECURITY_POLICY, "sandbox".into()),
     ];
-    (status, caching, content, range, transfer.into_body(part)).into_response()
+    let digest = (part == (0..len) && !signed.digest.is_empty()).then(|| signed.digest.clone());
+    (status, caching, content, range, transfer.into_body(part, digest)).into_response()
 }
 
 #[cfg(test)]

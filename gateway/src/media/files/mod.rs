@@ -7,7 +7,7 @@
 //! | `copies` | sends an upload to the other nodes of its shard, and waits for a majority |
 //! | `catch_up` | decides when to compare this node's files with those of the others |
 //! | `compare` | does so, fetches the files that this node lacks, and drops those that it no longer needs |
-//! | `upkeep` | verifies and repairs the files in a scrub, and deletes those of an erased user |
+//! | `upkeep` | verifies and repairs files for scrubs and downloads, and deletes those of an erased user |
 //! | `avatar` | copies a picture without its location |
 //! | `scan` | visits the files in the directory, and deletes stray ones |
 //! | `to_bucket` | moves them to S3 |
@@ -97,6 +97,7 @@ impl Files {
                 Ok(FileReply::default())
             }
             Action::Delete => self.delete_here(MediaId(call.media)).await.map(done),
+            Action::Repair => self.repair_here(MediaId(call.media)).await.map(done),
             Action::StartMove => self.start_move().and_then(|()| self.move_progress()),
             Action::MoveProgress => self.move_progress(),
             Action::BackUp => self.back_up_here(call).await,
@@ -109,7 +110,7 @@ impl Files {
         let (method, at) = match call.action() {
             Action::Size => ("GET", now),
             // Like an upload, a download only has to begin before its URL expires.
-            Action::Read => ("GET", TimeMs(now.0.saturating_sub(UPLOAD_TAKES.as_millis() as u64))),
+            Action::Read | Action::Repair => ("GET", TimeMs(now.0.saturating_sub(UPLOAD_TAKES.as_millis() as u64))),
             Action::CheckUpload | Action::UploadOffset | Action::Upload => ("PUT", now),
             _ => return Err(unknown_action_error()),
         };
@@ -117,6 +118,7 @@ impl Files {
         let call = FileCall { media: media.0, url: String::new(), ..call };
         match call.action() {
             Action::Size | Action::Read => self.read_anywhere(call).await,
+            Action::Repair => self.repair_everywhere(media).await.map(done),
             Action::CheckUpload => Ok(FileReply::default()),
             _ => self.route_upload(call, content).await,
         }

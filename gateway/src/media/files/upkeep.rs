@@ -1,4 +1,4 @@
-//! The files' part in scrubs and erasures.
+//! The files' part in scrubs and erasures, and their repair.
 //!
 //! Invariant: a corrupt file is replaced only by a verified copy, and is never just deleted.
 
@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 
 use fanout::RequestError;
 use fanout::media_store::MediaStore;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join, join_all};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, stream};
 use logstore::id::MediaId;
@@ -16,7 +16,7 @@ use sequencer::{MediaFiles, ScrubbedFile};
 
 use super::Files;
 use super::scan::Scan;
-use crate::media::call::unavailable;
+use crate::media::call::{Action, FileCall, unavailable};
 use crate::media::node_store::bucket_error;
 
 struct Upkeep(Weak<Files>);
@@ -74,6 +74,20 @@ impl Files {
         self.fetch(media, row, &self.store.nodes.running_others()).await.map_err(|_| corruption)?;
         tracing::warn!(%media, "replaced a corrupt media file with another node's copy");
         Ok(true)
+    }
+
+    /// Repairs a file after a download has found it corrupt. Any node's copy may have been served.
+    pub(super) async fn repair_everywhere(&self, media: MediaId) -> Result<(), RequestError> {
+        let nodes = &self.store.nodes;
+        let ask = |node| nodes.peers.call(node, FileCall::new(Action::Repair, media), None);
+        let others = join_all(nodes.running_others().into_iter().map(ask));
+        join(self.repair_here(media), others).await.0
+    }
+
+    pub(super) async fn repair_here(&self, media: MediaId) -> Result<(), RequestError> {
+        let row = self.live_row(media).await?;
+        let repaired = self.verify_or_repair(media, &row).await.map(drop);
+        repaired.inspect_err(|fault| tracing::error!(%fault, "cannot repair a corrupt media file"))
     }
 
     pub(super) async fn delete_here(&self, media: MediaId) -> Result<(), RequestError> {

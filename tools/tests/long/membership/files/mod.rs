@@ -167,7 +167,7 @@ fn a_node_leaves_only_after_the_others_have_its_files() {
 }
 
 #[test]
-fn a_new_disk_gets_the_files_and_a_scrub_repairs_them() {
+fn a_new_disk_gets_the_files_and_scrubs_and_downloads_repair_them() {
     let (mut scene, files) = Scene::start();
     scene.cluster.kill(2);
     remove_dir_all(scene.cluster.data(2)).unwrap();
@@ -183,6 +183,11 @@ fn a_new_disk_gets_the_files_and_a_scrub_repairs_them() {
     assert_eq!(Vec::from_iter(scrubbed.iter().map(|node| node["corrupt_files"].as_u64().unwrap())), [1, 0, 0]);
     assert_eq!(scene.holders(&files[0]), [1, 2, 3]);
     scene.wait_for_copies(&files, &[1, 2, 3]);
+
+    write(files[0].path_in(&scene.cluster.data(2)), vec![0; SIZE]).unwrap();
+    let get = format!("GET {}", files[0].download_url(scene.http(2)).unwrap().1);
+    assert!(request(scene.http(2), &get, "").body.len() < SIZE, "a corrupt copy was served to its end");
+    assert!(request(scene.http(2), &get, "").body == files[0].content);
 
     (1..=3).for_each(|node| write(files[2].path_in(&scene.cluster.data(node)), b"rot").unwrap());
     let scrubbed = scene.cluster.command("scrub --wait").ended_with(5).json();
