@@ -206,7 +206,7 @@ fn a_point_in_time_is_restored_with_its_media_and_without_erased_data() {
 }
 
 #[test]
-fn a_node_that_has_the_only_copy_of_a_file_is_not_replaced_while_it_is_down() {
+fn a_node_that_is_down_with_the_only_copy_of_a_file_is_replaced_only_if_that_is_given_up() {
     let source = TestNode::new();
     source.sign_in("alice");
     let media = MediaId(upload(&source, "alice", b"duck").parse().unwrap());
@@ -221,11 +221,18 @@ fn a_node_that_has_the_only_copy_of_a_file_is_not_replaced_while_it_is_down() {
     });
     cluster.kill(holder);
 
-    let replace = format!("replace {holder} --dry-run");
-    wait_for_command("the replacement to be refused", || cluster.command(&replace).stderr_text().contains("only copy"));
-    wait_for_command("the loss to be accepted", || {
-        cluster.command(&format!("{replace} --give-up-media")).0.status.success()
-    });
+    let replace = format!("replace {holder}");
+    let is_refused = || cluster.command(&format!("{replace} --dry-run")).stderr_text().contains("only copy");
+    wait_for_command("the replacement to be refused", is_refused);
+
+    let give_up = format!("{replace} --give-up-media");
+    wait_for_command("the loss to be accepted", || cluster.command(&give_up).0.status.success());
+    std::fs::remove_dir_all(cluster.data(holder)).unwrap();
+    cluster.join(holder, holder % 3 + 1);
+    cluster.wait_until_ready(holder);
+    cluster.wait_for_members(&[1, 2, 3]);
+    let saved = cluster.env.save(&source.path("later"));
+    assert!(saved["media_files"] == 0 && saved["missing_media_files"] == 0, "{saved}");
 }
 
 #[test]

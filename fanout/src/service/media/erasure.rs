@@ -51,8 +51,8 @@ impl Media {
         self.remove_everywhere(media).await.map(|()| false)
     }
 
-    /// A row does not store when its upload began, but has two bounds for that. Releasing a reference moves `idle_since`,
-    /// and declaring the upload again moves `until`.
+    /// A row does not store when its upload began, but has two bounds for that. Releasing a reference moves
+    /// `idle_since`, and declaring the upload again moves `until`.
     fn is_uploaded_after(&self, row: &MediaRow, time: TimeMs) -> Result<bool, RequestError> {
         let declared = TimeMs(row.until.0.saturating_sub(self.policy()?.url_lifetime.as_millis() as u64));
         Ok(row.idle_since.min(declared) > time)

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use fanout::{Code, RequestError};
-use logstore::id::{MediaId, NodeId};
+use logstore::id::{MediaId, NodeId, TimeMs};
 use sequencer::state::MediaRow;
 
 use super::Files;
@@ -14,7 +14,25 @@ use crate::media::directory::{MediaDirectory, UploadError};
 use crate::media::node_store::bucket_error;
 use crate::media::nodes::BUCKET;
 
+/// The item of the cluster metadata that holds the time at which the operator last accepted a loss of files.
+const GIVEN_UP_KEY: &str = "media-given-up";
+
 impl Files {
+    /// Records that backups need not have those of the present files that no node has any more.
+    pub(crate) async fn accept_loss(&self) -> Result<(), RequestError> {
+        let sequencer = self.sequencer()?;
+        let now = sequencer.clock().now().0.to_string();
+        Ok(sequencer.tell(GIVEN_UP_KEY, Some(&now)).await?)
+    }
+
+    /// The cluster map has the losses that releases before 0.5.0 accepted.
+    fn is_given_up(&self, row: &MediaRow) -> bool {
+        let Ok(sequencer) = self.sequencer() else { return false };
+        let accepted = sequencer.facts().get(GIVEN_UP_KEY).and_then(|time| time.parse().ok()).map(TimeMs);
+        accepted.is_some_and(|time| row.idle_since.min(row.until) <= time)
+            || sequencer.cluster_map().is_some_and(|map| map.has_given_up_media(row.place))
+    }
+
     /// Reads a chunk for a backup. `None` if no directory is meant to have the file: it is deleted, given up or in S3.
     pub(crate) async fn read_for_backup(&self, media: MediaId, offset: u64) -> Result<Option<Bytes>, RequestError> {
         let Some(row) = self.row(media).await?.filter(MediaRow::is_there) else { return Ok(None) };
@@ -25,9 +43,8 @@ impl Files {
         if length == 0 {
             return Ok(Some(Bytes::new()));
         }
-        let is_given_up = || self.store.nodes.map().is_some_and(|map| map.has_given_up_media(row.place));
         match self.read_anywhere(FileCall { offset, length, ..FileCall::new(Action::Read, media) }).await {
-            Err(fault) if fault.code == Code::NoSuchMedia && is_given_up() => Ok(None),
+            Err(fault) if fault.code == Code::NoSuchMedia && self.is_given_up(&row) => Ok(None),
             read => read.map(|reply| Some(reply.bytes)),
         }
     }

@@ -75,6 +75,16 @@ fn risk_to_files(core: &LocalCore, leaving: NodeId) -> Option<String> {
         .then(|| format!("node {leaving} is down, and may have the only copy of some media files: start it first"))
 }
 
+/// Whether `change` gives up the files of a node that may have their only copy.
+fn may_lose_files(core: &LocalCore, change: Change) -> bool {
+    let (Change::Remove { node, media } | Change::Replace { node, media, .. }) = change else { return false };
+    let sequencer = core.sequencer();
+    let has_only_copies = NodeMetadata::has_only_copies(node, sequencer)
+        || NodeMetadata::has_unreplicated_media(node, sequencer)
+        || sequencer.cluster_map().is_some_and(|map| map.replica_count() == Some(1));
+    media == MediaDisposition::GivenUp && has_only_copies
+}
+
 pub(crate) async fn cancel(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::CancelNodeChange { node, dry_run } = parse(body)?;
     start(core, Change::Cancel { node: NodeId(node) }, dry_run).await
@@ -109,9 +119,13 @@ pub(in crate::backend::handlers) async fn describe_node(
 }
 
 async fn start(core: &LocalCore, change: Change, dry_run: bool) -> Answer {
+    let loses_files = may_lose_files(core, change);
     let progress = core.sequencer().change_cluster(change, dry_run).await.map_err(refusal)?;
     if !dry_run {
         tracing::info!("an administrator has started {change}");
+        if let Some(files) = core.files.as_ref().filter(|_| loses_files) {
+            files.accept_loss().await?;
+        }
     }
     Ok(encode(&encode_progress(core, &progress, core.sequencer().cluster_map().as_deref())))
 }
