@@ -301,8 +301,9 @@ fn decode_membership_body(record: &CommittedRecord) -> Option<MembershipBody> {
 }
 
 /// Calls `tell` for each connection that should get a delivery or read receipt. The connections of the user who sent
-/// the receipt always get it. If `others` holds a block list, the receipt also goes to the connections of the other
-/// members who are not on that list. Changes to private conversation settings go only to the user's own connections.
+/// the receipt get it, unless `others` lists that user too. If `others` holds a block list, the receipt also goes to the
+/// connections of the other members who are not on that list. Changes to private conversation settings go only to the
+/// user's own connections.
 fn for_each_receipt_recipient(
     audience: &mut ShardSubscribers,
     cursor: &CursorMoved,
@@ -313,8 +314,15 @@ fn for_each_receipt_recipient(
         // The receipt also goes to members who joined after the record that it refers to. That is safe, because a
         // receipt holds only a seq_id and reveals no content.
         Some(blocks) if is_group(cursor.conversation) => {
-            let members = audience.subscribers(cursor.conversation).iter().filter(|member| !blocks.has(member.user));
-            members.flat_map(|member| &member.listeners).copied().for_each(tell);
+            let mut is_reader_told = false;
+            for member in audience.subscribers(cursor.conversation).iter().filter(|member| !blocks.has(member.user)) {
+                is_reader_told |= member.user == cursor.user;
+                member.listeners.iter().copied().for_each(&mut tell);
+            }
+            // A former member is no subscriber of the group.
+            if !is_reader_told && !blocks.has(cursor.user) {
+                audience.for_each_user_connection(cursor.user, &mut tell);
+            }
         }
         Some(_) => audience.for_each_member_connection(cursor.conversation, tell),
         None => audience.for_each_user_connection(cursor.user, &mut tell),

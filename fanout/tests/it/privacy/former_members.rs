@@ -80,3 +80,17 @@ async fn an_inviter_is_notified_of_answers_to_invitations_only_while_they_are_a_
     let has_upkeep = |state: &StateView<'_>| state.conversation(group).unwrap().upkeep.is_some();
     assert!(!world.replica_of(group).look(|state, _| has_upkeep(state)).await.unwrap());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_members_receipt_reaches_their_own_devices() {
+    let world = World::new().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let (group, bens) = (world.group(ann, &[ben]).await, world.connection());
+    let seq = world.say(ann, group, "goodbye").await;
+    world.services.groups.remove(ann, group, vec![ben], id_now()).await.unwrap();
+    world.attach(ben, bens).await;
+    assert_eq!(world.services.receipts.read(ben, &[(group, seq)]).await, []);
+    world.services.receipts.flush().await;
+    let is_told = || world.sink.receipts.lock().iter().any(|(to, moved)| (*to, moved.read) == (bens, seq));
+    wait_for("Ben's own receipt", async || is_told()).await;
+}

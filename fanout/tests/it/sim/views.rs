@@ -152,8 +152,8 @@ impl Scenario {
         assert_eq!(admitted, expected.collect::<Vec<_>>(), "who sees whether {user} is there");
     }
 
-    /// Advances some read cursors, and checks that the read receipts reach only current members whom the reader has not
-    /// blocked.
+    /// Advances some read cursors, and checks that the read receipts reach only the reader, and the current members whom
+    /// they have not blocked.
     async fn check_read_receipts(&mut self) {
         let mut expected = BTreeSet::new();
         for _ in 0..6 {
@@ -175,6 +175,7 @@ impl Scenario {
                     |told: UserId| self.blocks.contains(&(user, told)) || talk.rules.is_stranger_to(user, told);
                 let told = talk.rules.roles.keys().filter(|told| self.devices.contains_key(told) && !is_hidden(**told));
                 expected.extend(told.map(|told| (self.devices[told], talk.id, user, SeqId(seq))));
+                expected.extend(self.devices.get(&user).map(|own| (*own, talk.id, user, SeqId(seq))));
             }
         }
         let mut told = BTreeSet::new();
