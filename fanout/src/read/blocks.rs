@@ -27,6 +27,8 @@ use crate::query::{self, Answer, Query, QueryKind};
 const LIVE_REMOTE_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long after a split live delivery waits for the children to open, so that blocks also hold during the pause.
 const CHILD_OPENING_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most accounts of one shard that a lookup reads from disk, because deliveries wait for it.
+const ACCOUNTS_FROM_DISK_MAX: usize = 1024;
 
 /// The users that one user has blocked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -86,30 +88,24 @@ impl BlockedUsers {
     pub async fn load(sequencer: &Sequencer, user: UserId) -> Option<BlockedUsers> {
         match BlockedUsers::in_memory(sequencer, user) {
             Some(blocks) => Some(blocks),
-            None => load_from_homes(sequencer, &[user], true, None).await.remove(&user),
+            None => load_from_homes(sequencer, &[user], None).await.remove(&user),
         }
     }
 
     /// Reads the block lists of several users for live delivery, with one read per shard that holds any of their
-    /// accounts. Omits users whose accounts cannot be read, and all accounts on other nodes if one of those nodes does not
-    /// answer within [`LIVE_REMOTE_TIMEOUT`].
+    /// accounts. Omits users whose accounts cannot be read or exceed [`ACCOUNTS_FROM_DISK_MAX`], and all accounts on other
+    /// nodes if one of those nodes does not answer within [`LIVE_REMOTE_TIMEOUT`].
     pub async fn load_all(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
-        load_from_homes(sequencer, users, true, Some(LIVE_REMOTE_TIMEOUT)).await
-    }
-
-    /// Like `load_all`, but no node reads from disk. Omits users whose accounts are not in memory.
-    pub async fn load_all_from_memory(sequencer: &Sequencer, users: &[UserId]) -> HashMap<UserId, BlockedUsers> {
-        load_from_homes(sequencer, users, false, Some(LIVE_REMOTE_TIMEOUT)).await
+        load_from_homes(sequencer, users, Some(LIVE_REMOTE_TIMEOUT)).await
     }
 }
 
 async fn load_from_homes(
     sequencer: &Sequencer,
     users: &[UserId],
-    may_read_disk: bool,
     remote_timeout: Option<Duration>,
 ) -> HashMap<UserId, BlockedUsers> {
-    let load = || load_from_live_shards(sequencer, users, may_read_disk, remote_timeout);
+    let load = || load_from_live_shards(sequencer, users, remote_timeout);
     sequencer.across_splits(load).await.unwrap_or_default()
 }
 
@@ -117,7 +113,6 @@ async fn load_from_homes(
 async fn load_from_live_shards(
     sequencer: &Sequencer,
     users: &[UserId],
-    may_read_disk: bool,
     remote_timeout: Option<Duration>,
 ) -> Result<HashMap<UserId, BlockedUsers>, RequestError> {
     let mut homes: HashMap<ShardId, (&ShardHandle, Vec<UserId>)> = HashMap::new();
@@ -129,14 +124,17 @@ async fn load_from_live_shards(
     for (home, users) in homes.into_values() {
         match query::usable_replica(home) {
             Some(replica) => local.push(async move {
-                let found = load_from_replica(&replica, &users, may_read_disk).await;
+                let found = load_from_replica(&replica, &users).await;
                 replica.check_not_retired().map(|()| found)
             }),
             None => {
                 if sequencer.shard_table().parent(home.id()).is_some() {
                     opening = opening.max(CHILD_OPENING_TIMEOUT.saturating_sub(home.known_for()));
                 }
-                remote.push((home.id(), ReadBlocks { users: users.iter().map(|user| user.0).collect(), may_read_disk }))
+                remote.push((
+                    home.id(),
+                    ReadBlocks { users: users.iter().map(|user| user.0).collect(), may_read_disk: true },
+                ))
             }
         }
     }
@@ -162,11 +160,23 @@ async fn load_from_live_shards(
     Ok(blocks)
 }
 
-async fn load_from_replica(home: &Shard, users: &[UserId], may_read_disk: bool) -> Vec<(UserId, BlockedUsers)> {
-    if !may_read_disk {
-        let in_memory = |&user: &UserId| home.look_in_memory(|state, _| (user, BlockedUsers::of(state, user)));
-        return users.iter().filter_map(in_memory).collect();
+async fn load_from_replica(home: &Shard, users: &[UserId]) -> Vec<(UserId, BlockedUsers)> {
+    if users.len() <= ACCOUNTS_FROM_DISK_MAX {
+        return read_accounts(home, users).await;
     }
+    let (mut found, mut on_disk) = (Vec::new(), Vec::new());
+    for &user in users {
+        match home.look_in_memory(|state, _| BlockedUsers::of(state, user)) {
+            Some(blocks) => found.push((user, blocks)),
+            None => on_disk.push(user),
+        }
+    }
+    on_disk.truncate(ACCOUNTS_FROM_DISK_MAX);
+    found.extend(read_accounts(home, &on_disk).await);
+    found
+}
+
+async fn read_accounts(home: &Shard, users: &[UserId]) -> Vec<(UserId, BlockedUsers)> {
     let found =
         home.look(|state, _| users.iter().map(|&user| (user, BlockedUsers::of(state, user))).collect::<Vec<_>>());
     found
@@ -184,6 +194,7 @@ fn account_shard(sequencer: &Sequencer, user: UserId) -> &ShardHandle {
 pub(crate) struct ReadBlocks {
     #[prost(uint64, repeated, tag = "1")]
     users: Vec<u64>,
+    /// Always set. Without it, a node of release 0.4.0 omits the accounts that are not in its memory.
     #[prost(bool, tag = "2")]
     may_read_disk: bool,
 }
@@ -214,9 +225,8 @@ impl Query for ReadBlocks {
 
     fn answer<'a>(self, _: &'a Arc<Sequencer>, shard: &'a Shard) -> Answer<'a, BlockLists> {
         let users: Vec<UserId> = self.users.into_iter().map(UserId).collect();
-        let may_read_disk = self.may_read_disk;
         async move {
-            let found = load_from_replica(shard, &users, may_read_disk).await;
+            let found = load_from_replica(shard, &users).await;
             let list =
                 |blocks: BlockedUsers| BlockList { blocked: blocks.to_vec().iter().map(|user| user.0).collect() };
             Ok(BlockLists { lists: found.into_iter().map(|(user, blocks)| (user.0, list(blocks))).collect() })

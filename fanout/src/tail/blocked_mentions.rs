@@ -5,11 +5,10 @@
 //! be flagged.
 //!
 //! Invariants: a message without a mention or a quote causes no lookup and no allocation. If a recipient's block list
-//! was to be loaded and cannot be, the message is not flagged for them. Their list of conversations still counts it.
+//! cannot be loaded, the message is not flagged for them. Their list of conversations still counts it.
 
 use std::collections::BTreeSet;
 
-use futures::future::join;
 use logstore::RecordHead;
 use logstore::id::UserId;
 use prost::Message;
@@ -19,16 +18,6 @@ use super::ShardTail;
 use super::attach::is_group;
 use crate::extras;
 use crate::read::blocks::BlockedUsers;
-
-/// Maximum number of accounts read from disk to check who has blocked a message's sender. It is limited because the
-/// shard's deliveries wait for these reads. If a message mentions everyone in a group with more subscribers than this,
-/// only the accounts already in memory are checked.
-const LOADED_ACCOUNTS_MAX: usize = 128;
-
-const _: () = assert!(
-    LOADED_ACCOUNTS_MAX > extras::MENTIONS_MAX,
-    "the limit must cover every user that a message mentions by name, plus the quoted sender"
-);
 
 /// The mention and quote fields of a message's metadata (`Extras`). Decoding only these fields avoids copying any text.
 #[derive(Message)]
@@ -50,28 +39,16 @@ struct QuotedSender {
 /// Finds the recipients whom a log entry's group messages mention or reply to, but who have blocked the sender. Returns
 /// (index of the record in the entry, recipient) pairs in ascending order.
 pub(super) async fn find_blocked_mentions(tail: &ShardTail, batch: &TailBatch) -> Vec<(usize, UserId)> {
-    let (mut from_disk, mut from_memory) = (BTreeSet::new(), BTreeSet::new());
-    for (_, _, users) in mentions_in(tail, batch) {
-        let accounts = if users.len() <= LOADED_ACCOUNTS_MAX { &mut from_disk } else { &mut from_memory };
-        accounts.extend(users.into_iter().map(UserId));
-    }
-    if from_disk.is_empty() && from_memory.is_empty() {
+    let recipients: BTreeSet<u64> = mentions_in(tail, batch).flat_map(|(_, _, users)| users).collect();
+    if recipients.is_empty() {
         return Vec::new();
     }
     // Read the accounts of all messages together, so that the entry waits for other nodes only once.
-    let (from_disk, from_memory) = (Vec::from_iter(from_disk), Vec::from_iter(from_memory));
-    let (mut blocks, others) = join(
-        BlockedUsers::load_all(&tail.sequencer, &from_disk),
-        BlockedUsers::load_all_from_memory(&tail.sequencer, &from_memory),
-    )
-    .await;
-    blocks.extend(others);
+    let recipients = Vec::from_iter(recipients.into_iter().map(UserId));
+    let blocks = BlockedUsers::load_all(&tail.sequencer, &recipients).await;
     let mut found = Vec::new();
     for (position, sender, users) in mentions_in(tail, batch) {
-        let has_blocked_sender = |user: &UserId| match blocks.get(user) {
-            Some(blocked) => blocked.has(sender),
-            None => from_disk.binary_search(user).is_ok(),
-        };
+        let has_blocked_sender = |user: &UserId| blocks.get(user).is_none_or(|blocked| blocked.has(sender));
         found.extend(users.into_iter().map(UserId).filter(has_blocked_sender).map(|user| (position, user)));
     }
     found.sort_unstable();

@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 use fanout::service::Outgoing;
-use fanout::{Extras, extras};
+use fanout::{Extras, Limits, extras};
 use logstore::RecordKind;
 use logstore::id::{ConversationId, SeqId, UserId};
 use prost::Message;
 use sequencer::Level;
+use skein_test_support::wait_for;
 
 use crate::world::{World, id_now, outgoing};
 
@@ -100,4 +101,23 @@ async fn a_mention_is_found_behind_more_messages_than_are_counted() {
     for (user, counts) in [(ann, (100_000, 3)), (cam, (100_000, 1)), (ben, (0, 0))] {
         assert_eq!(unread(&world, group, user).await, counts);
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_user_who_mentions_a_large_group_is_ignored_by_a_blocker_whose_account_is_on_disk() {
+    let world = World::with_limits(Limits { user_group_adds: 1_000_000, ..Limits::default() }).await;
+    let names: [String; 140] = std::array::from_fn(|n| format!("user{n}"));
+    let users = world.users(names.each_ref().map(String::as_str)).await;
+    let (ann, ben) = (users[0], users[1]);
+    let group = world.group(ann, &users[1..]).await;
+    world.services.relations.block(ann, ben, true).await.unwrap();
+    world.seal().await;
+    let world = world.restarted().await;
+    let connections = users.map(|_| world.connection());
+    for (user, connection) in users.into_iter().zip(connections) {
+        world.attach(user, connection).await;
+    }
+    let message = (group, send_with(&world, ben, group, of_everyone()).await);
+    wait_for("the message", async || connections.iter().all(|to| world.sink.of(*to).contains(&message))).await;
+    assert_eq!(world.sink.ignoring_mentions(message), [connections[0]]);
 }

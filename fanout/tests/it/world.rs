@@ -352,6 +352,7 @@ struct DeliveredRecord {
     conversation: ConversationId,
     seq: SeqId,
     quote: Option<Quote>,
+    ignores_mentions: bool,
 }
 
 /// For each connection and shard, the log index at which catch-up ends and live delivery begins.
@@ -378,6 +379,13 @@ impl Sink {
         let records = self.records.lock();
         let of = records.iter().filter(|got| got.connection == connection).filter(above);
         of.map(|got| (got.conversation, got.seq)).collect()
+    }
+
+    /// The connections that have received a message with the order not to flag its mentions.
+    pub fn ignoring_mentions(&self, message: (ConversationId, SeqId)) -> Vec<ConnectionId> {
+        let records = self.records.lock();
+        let ignoring = records.iter().filter(|got| (got.conversation, got.seq) == message && got.ignores_mentions);
+        ignoring.map(|got| got.connection).collect()
     }
 
     /// The quote with which a connection has received a reply live.
@@ -425,8 +433,16 @@ impl TailSink for Sink {
             let (conversation, seq) = (head.conversation, head.seq);
             let to = delivery.listeners(number);
             let quote = Extras::of(head.kind, &delivery.batch.body(target.record as usize)).reply_to;
-            let got =
-                |&connection| DeliveredRecord { connection, shard, index, conversation, seq, quote: quote.clone() };
+            let ignores_mentions = target.ignores_mentions;
+            let got = |&connection| DeliveredRecord {
+                connection,
+                shard,
+                index,
+                conversation,
+                seq,
+                quote: quote.clone(),
+                ignores_mentions,
+            };
             self.records.lock().extend(to.iter().map(got));
         }
         record_per_connection(&delivery.receipts, &delivery.connections, &self.receipts);
