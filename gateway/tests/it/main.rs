@@ -49,6 +49,7 @@ mod sources;
 mod standalone_gateway;
 mod stopped_node;
 mod token_renewal;
+mod unopened;
 mod websocket;
 mod wire;
 

@@ -13,13 +13,14 @@ pub(super) mod summaries;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use logstore::id::{ConversationId, ShardId, TimeMs, UserId};
+use logstore::id::{ConversationId, ConversationName, ShardId, TimeMs, UserId};
 use sequencer::state::MemberRow;
 
 use super::{ServiceContext, no_such_conversation, not_member_error, parse_conversation_id};
 use crate::read::activity::is_typing_pushed;
 use crate::read::hidden;
 use crate::read::summary::ConversationSummary;
+use crate::read::unwritten::is_absent_for;
 use crate::{Code, RequestError};
 use direct::OpenDirectCache;
 use order::PageRequest;
@@ -59,6 +60,18 @@ impl Conversations {
         direct::add_to_openers_conversation_list(&self.core, user, peer).await?;
         let summary = self.core.sequencer.across_splits(|| summaries::read_one(&self.core, user, id)).await?;
         summary.ok_or_else(no_such_conversation)
+    }
+
+    /// Fails if `conversation` is a 1:1 of this user that is empty and that they have not opened, whether or not their peer
+    /// has. Accepts any other conversation.
+    pub async fn require_opened(&self, user: UserId, conversation: ConversationId) -> Result<(), RequestError> {
+        if !matches!(conversation.name(), Some(ConversationName::Direct(low, high)) if user == low || user == high) {
+            return Ok(());
+        }
+        let looked = self.core.check_state_with_fresh_retry(self.core.shard_of(conversation), |state| {
+            if is_absent_for(state, conversation, user) { Err(no_such_conversation()) } else { Ok(()) }
+        });
+        looked.await
     }
 
     /// Lists the user's conversations: pinned ones first, then unpinned ones, each sorted by newest message. A shard

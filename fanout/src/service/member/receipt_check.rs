@@ -17,6 +17,7 @@ use crate::query::wire::{Id128, WireError};
 use crate::query::{self, Answer, Query, QueryKind};
 use crate::read::activity::is_receipt_pushed;
 use crate::read::pages::RecordSource;
+use crate::read::unwritten::is_absent_for;
 use crate::read::visibility::VisibleRecords;
 use crate::service::confirm::needs_confirmation;
 use crate::service::{ServiceContext, parse_conversation_id, timeout};
@@ -189,6 +190,9 @@ fn check_cursor_update(
 ) -> Result<Option<CheckedCursorUpdate>, RequestError> {
     let member = state.member(conversation, user).ok_or(Refusal::NotMember)?;
     let row = state.conversation(conversation).ok_or(Refusal::NoSuchConversation)?;
+    if row.last_seq == SeqId(0) && is_absent_for(state, conversation, user) {
+        return Err(Refusal::NotMember.into());
+    }
     if seq > VisibleRecords::newest_known_seq(member, row.last_seq) {
         return Err(Refusal::CursorAhead.into());
     }

@@ -1,6 +1,7 @@
 //! Tests that opening a 1:1 conversation reveals nothing to the peer and grants no permission until its first message
 //! is sent.
 
+use fanout::Code;
 use logstore::id::{ConversationId, SeqId};
 use skein_test_support::wait_for;
 
@@ -70,4 +71,18 @@ async fn a_lifetime_set_before_the_first_message_reaches_only_a_peer_who_has_ope
     assert_eq!(conversations.open_direct(ben, ann).await.unwrap().lifetime_ms, 3_600_000);
     let second = groups.set_lifetime(ann, direct, 0, id_now()).await.unwrap();
     wait_for("the record", async || has(bens, second)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_receipt_does_not_reveal_that_the_peer_has_opened_the_conversation() {
+    let world = World::new().await;
+    upgrade_to_format_level_3(&world).await;
+    let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;
+    let opened = world.services.conversations.open_direct(ann, ben).await.unwrap().conversation;
+    for direct in [opened, ConversationId::direct(ben, cam)] {
+        for seq in [SeqId(0), SeqId(1)] {
+            assert_eq!(world.services.receipts.read(ben, &[(direct, seq)]).await[0].1.code, Code::NotMember);
+        }
+    }
+    assert_eq!(world.services.receipts.read(ann, &[(opened, SeqId(0))]).await, []);
 }

@@ -159,7 +159,9 @@ impl Scenario {
         for _ in 0..6 {
             let (user, talk) = (self.random_user(), self.chance.random_range(0..self.talks.len()));
             let (talk, receipts) = (&mut self.talks[talk], &self.world.services.receipts);
-            let Some(newest) = talk.rules.seen.get(&user).map(|shown| shown.last().copied().unwrap_or(0)) else {
+            let is_hidden = talk.rules.last == 0 && talk.rules.opener.is_some_and(|opener| opener != user);
+            let shown = talk.rules.seen.get(&user).filter(|_| !is_hidden);
+            let Some(newest) = shown.map(|shown| shown.last().copied().unwrap_or(0)) else {
                 let refused = receipts.read(user, &[(talk.id, SeqId(1))]).await;
                 assert_eq!(refused[0].1.code, Code::NotMember);
                 continue;

@@ -26,6 +26,7 @@ mod presence;
 mod push;
 mod read_only;
 mod service;
+mod unopened;
 
 use bytes::{Bytes, BytesMut};
 use fanout::{Code, RequestError};
@@ -96,6 +97,9 @@ fn to_draining_error_if_stopping(core: &LocalCore, fault: RequestError) -> Reque
 macro_rules! dispatch {
     ($($operation:ident => $($handler:ident)::+;)*) => {
         async fn dispatch(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {
+            if let Some(direct) = unopened::direct_to_check(operation, &body) {
+                Box::pin(core.services().conversations.require_opened(caller.user, direct)).await?;
+            }
             match operation {
                 $(Operation::$operation => Box::pin($($handler)::+(core, caller, body)).await,)*
                 _ => Err(unknown_operation_error(operation)),

@@ -195,6 +195,7 @@ const SETUP_REQUESTS: &[(&str, &str, &str, By, &str)] = &[
     ("", "", "group.set", "ada", r#"{"conversation": "$room", "set": {"watching": 2, "watchers_post": true}}"#),
     ("", "", "group.ban", "ada", r#"{"conversation": "$room", "users": ["$ben"]}"#),
     ("$eve_and_ada", "/conversation", "conversation.open", "eve", r#"{"user": "$ada"}"#),
+    ("", "", "conversation.open", "ada", r#"{"user": "$eve"}"#),
     ("", "", "block.add", "eve", r#"{"user": "$ada"}"#),
     ("", "", "friend.request", "ada", r#"{"user": "$cam"}"#),
     ("", "", "friend.accept", "cam", r#"{"user": "$ada"}"#),
