@@ -140,7 +140,12 @@ pub(crate) fn build_summary(
 /// The timestamp of the newest record that a member may see. It is an upper bound on the conversation's sort time in
 /// the member's list.
 pub(crate) fn newest_visible_time(conversation: &ConversationRow, row: &MemberRow) -> TimeMs {
-    if row.is_active() { conversation.last_time } else { row.left_at.1 }
+    match row.is_active() {
+        // The user may have opened an empty 1:1 later than their peer.
+        true if conversation.last_seq == SeqId(0) => conversation.last_time.max(row.left_at.1),
+        true => conversation.last_time,
+        false => row.left_at.1,
+    }
 }
 
 /// The index of the last log entry that changed the conversation in a way that is visible to the member.
@@ -187,7 +192,8 @@ fn member_count(id: ConversationId, conversation: &ConversationRow) -> u32 {
 fn newest_visible_record(conversation: &ConversationRow, member: &MemberRow) -> NewestVisibleRecord {
     let seq = VisibleRecords::newest_known_seq(member, conversation.last_seq);
     if seq == conversation.last_seq {
-        return NewestVisibleRecord { seq, ordinal: conversation.last_ordinal, time: conversation.last_time };
+        let time = if seq == SeqId(0) { newest_visible_time(conversation, member) } else { conversation.last_time };
+        return NewestVisibleRecord { seq, ordinal: conversation.last_ordinal, time };
     }
     let (ordinal, time) = member.left_at;
     NewestVisibleRecord { seq, ordinal, time }

@@ -1,11 +1,13 @@
 //! Tests that opening a 1:1 conversation reveals nothing to the peer and grants no permission until its first message
 //! is sent.
 
+use std::time::Duration;
+
 use fanout::Code;
 use logstore::id::{ConversationId, SeqId};
 use skein_test_support::wait_for;
 
-use super::{conversation_summary, upgrade_to_format_level_3};
+use super::{conversation_summary, upgrade_to_format_level_3, world_at_newest_level};
 use crate::world::{World, id_now};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -85,4 +87,17 @@ async fn a_receipt_does_not_reveal_that_the_peer_has_opened_the_conversation() {
         }
     }
     assert_eq!(world.services.receipts.read(ann, &[(opened, SeqId(0))]).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_user_sees_when_they_opened_the_conversation_themselves() {
+    let world = world_at_newest_level().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    let anns = world.services.conversations.open_direct(ann, ben).await.unwrap();
+    world.later(Duration::from_secs(10)).await;
+    let bens = world.services.conversations.open_direct(ben, ann).await.unwrap();
+    assert!(bens.last_time.0 > anns.last_time.0 + 5000, "{anns:?} {bens:?}");
+    for (user, opened) in [(ann, anns), (ben, bens)] {
+        assert_eq!(conversation_summary(&world, user, opened.conversation).await.unwrap().last_time, opened.last_time);
+    }
 }

@@ -63,7 +63,7 @@ pub struct MemberRow {
     pub join_ordinal: Ordinal,
     /// The conversation's running message count (its ordinal) and the log timestamp at the moment when the user last
     /// left. Both are 0 if they never left. After leaving, the user's conversation list shows nothing newer than this
-    /// for the conversation.
+    /// for the conversation. Nobody leaves a 1:1, and there the timestamp can be when the user opened it.
     pub left_at: (Ordinal, TimeMs),
     /// The index of the log entry that last changed this row.
     pub changed_at: LogIndex,

@@ -16,7 +16,10 @@ use logstore::id::{ConversationId, ConversationName, LogIndex, Ordinal, SeqId, U
 
 use crate::row::{AccountStatus, ConversationRow, DirectRow, MemberRow, Peer, RelationRow, Role, is_valid_user_id};
 use crate::state::{ShardState, direct_conversation_users};
-use crate::{Applied, Effect, Outcome, Refusal};
+use crate::{Applied, Effect, Level, Outcome, Refusal};
+
+/// A user who opens a 1:1 within this time of its creation counts as having created it, which takes several log entries.
+const OPENING_MS: u64 = 2000;
 
 impl ShardState {
     pub(in crate::state) fn open_direct(
@@ -131,12 +134,19 @@ impl ShardState {
     }
 
     /// Records that a user has opened a 1:1 conversation that has no message yet. The user's other devices learn of it
-    /// when they next subscribe to updates.
-    pub(in crate::state) fn mark_opened(&mut self, direct: ConversationId, user: UserId, index: LogIndex) -> Outcome {
-        let is_unwritten = self.conversation(direct).is_some_and(|row| row.is_unwritten_direct(direct));
-        let is_new = is_unwritten && self.member(direct, user).is_some_and(|member| !member.opened);
+    /// when they next subscribe to updates. From format level 12, a user who comes later than their peer gets a time of
+    /// their own, because the conversation's would tell them when the peer opened it.
+    pub(in crate::state) fn mark_opened(&mut self, direct: ConversationId, user: UserId, out: &Applied) -> Outcome {
+        let Some(row) = self.conversation(direct).filter(|row| row.is_unwritten_direct(direct)) else {
+            return Outcome::Done;
+        };
+        let is_later = self.level() >= Level::TWELFTH && out.time.0.saturating_sub(row.last_time.0) > OPENING_MS;
+        let is_new = self.member(direct, user).is_some_and(|member| !member.opened);
         if is_new && let Some(member) = self.tables.members.get_mut(&(direct, user)) {
-            (member.opened, member.changed_at) = (true, index);
+            (member.opened, member.changed_at) = (true, out.index);
+            if is_later {
+                member.left_at.1 = out.time;
+            }
         }
         Outcome::Done
     }

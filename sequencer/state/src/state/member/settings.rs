@@ -32,7 +32,7 @@ impl ShardState {
                 (hidden, paged) = (*seq, member.update_settings(|personal| personal.hide(*seq, paging_at))?);
             }
             PersonalChange::Draft(text) => return self.set_draft(conversation, user, text, out),
-            PersonalChange::Open => return Ok(self.mark_opened(conversation, user, out.index)),
+            PersonalChange::Open => return Ok(self.mark_opened(conversation, user, out)),
         }
         if member != *before || paged.is_some() {
             member.changed_at = out.index;
