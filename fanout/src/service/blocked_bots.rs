@@ -89,7 +89,7 @@ impl ServiceContext {
         Ok(owned.into_iter().flatten().filter(|bot| *bot != except).collect())
     }
 
-    async fn owner_of_bot(&self, user: UserId) -> Result<Option<UserId>, RequestError> {
+    pub(super) async fn owner_of_bot(&self, user: UserId) -> Result<Option<UserId>, RequestError> {
         if !is_user_id(user) || self.sequencer.level() < Level::TWELFTH {
             return Ok(None);
         }

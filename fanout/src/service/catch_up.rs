@@ -7,9 +7,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use hashbrown::HashSet;
 use logstore::id::{ConversationId, ShardId, UserId};
+use sequencer::state::StateView;
 
 use super::{ServiceContext, Services, is_user_id};
+use crate::RequestError;
+use crate::scheduling::concurrent::try_concurrently;
 
 /// How long a read waits for a replica to catch up. Most elections finish sooner.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,6 +49,19 @@ impl ServiceContext {
             tracing::debug!(%error, "cannot read a user's place index; reading all shards instead");
             self.all_shards()
         })
+    }
+
+    /// The conversations that a user belongs to or has left. Fails if one of their shards has no leader.
+    pub(super) async fn conversations_of(&self, user: UserId) -> Result<HashSet<ConversationId>, RequestError> {
+        let read_shards = || async {
+            let mut reads = Vec::new();
+            for shard in self.current_shards_of_user(user).await {
+                let list = move |state: &StateView<'_>| state.places_of(user).into_vec();
+                reads.push(self.shard(shard).read_linearizable(list));
+            }
+            try_concurrently(reads).await
+        };
+        Ok(self.sequencer.across_splits(read_shards).await?.into_iter().flatten().collect())
     }
 
     /// Waits briefly for the replicas of `shards` to apply everything that has been committed. Returns the shards

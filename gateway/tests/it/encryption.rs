@@ -347,6 +347,35 @@ async fn an_operator_can_forbid_new_encryption() {
     node.drain().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_blocked_user_sees_the_blockers_devices_only_in_a_common_encrypted_group() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start(dir.path()).await;
+    let [mut ada, mut ben, mut cam, mut dan] = Member::enrolled(&node, ["ada", "ben", "cam", "dan"]).await;
+    let (group, direct) = (cam.encrypted_group(&[ada.user]).await, open(&mut dan.raw, "ada").await);
+    dan.encrypt(&direct).await.unwrap();
+    dan.restart(&direct).await.unwrap();
+    assert_eq!([ben.devices_of(ada.user).await, dan.devices_of(ada.user).await], [2, 2]);
+
+    for user in [ben.user, cam.user, dan.user] {
+        ada.raw.call::<proto::Contact>(Operation::Block, &proto::OfUser { user }).await.unwrap();
+    }
+    let roster = dan.roster(&direct).await.unwrap();
+    assert_eq!(roster.devices.len(), 3, "two recovery devices, and Dan's");
+    ada.enroll(2).await.unwrap();
+    assert_eq!(dan.roster(&direct).await, Ok(roster));
+    assert_eq!(dan.restart(&direct).await, Err(Code::NotAllowed));
+    assert_eq!(ada.roster(&direct).await.unwrap().devices.len(), 5);
+    ada.restart(&direct).await.unwrap();
+    assert_eq!([ben.devices_of(ada.user).await, dan.devices_of(ada.user).await], [0, 1]);
+
+    assert_eq!(cam.devices_of(ada.user).await, 3);
+    cam.restart(&group).await.unwrap();
+    cam.change(Operation::RemoveMembers, &group, ada.user).await.unwrap();
+    assert_eq!(cam.devices_of(ada.user).await, 0);
+    node.drain().await;
+}
+
 struct Member {
     raw: Raw,
     user: u64,
@@ -375,6 +404,11 @@ impl Member {
 
     async fn account(&mut self) -> proto::AccountKeys {
         self.raw.call(Operation::GetAccountKeys, &proto::GetAccountKeys {}).await.unwrap()
+    }
+
+    async fn devices_of(&mut self, user: u64) -> usize {
+        let request = proto::GetKeys { users: vec![user] };
+        self.raw.call::<proto::KeysList>(Operation::GetKeys, &request).await.unwrap().devices.len()
     }
 
     async fn enroll(&mut self, serial: u32) -> Result<(), Code> {

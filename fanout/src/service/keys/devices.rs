@@ -1,4 +1,4 @@
-//! Enrolls, binds, removes and lists the devices of accounts.
+//! Enrolls, binds, removes and lists a user's own devices.
 //!
 //! Invariant: every stored credential is the account's own, and its signature has been verified.
 
@@ -7,14 +7,10 @@ use logstore::id::{ConversationId, UserId};
 use sequencer::state::{Credential, DeviceKeys, IdentityRow, StateView};
 use sequencer::{Command, DeviceStep, Level, Refusal};
 use skein_key_formats::{Credential as DeviceCredential, DeviceId};
-use skein_model::FIXED_LIMITS;
 
 use super::Keys;
 use crate::service::{ServiceContext, is_user_id, no_such_user};
 use crate::{Code, RequestError};
-
-/// The packages of this many users, each with all their devices, fit in a reply.
-const USERS_MAX: usize = FIXED_LIMITS.key_users;
 
 /// The session that makes a request.
 #[derive(Clone, Copy, Debug)]
@@ -79,17 +75,6 @@ impl Keys {
     pub async fn remove(&self, by: KeysCaller, device: DeviceId) -> Result<(), RequestError> {
         self.require_level()?;
         self.change_devices(require_user(by)?, DeviceStep::Remove { user: by.user, device }).await
-    }
-
-    /// Returns what these users' devices have published.
-    pub async fn published(&self, users: &[UserId]) -> Result<Vec<DeviceKeys>, RequestError> {
-        if users.len() > USERS_MAX {
-            return Err(RequestError::new(Code::TooMany, format!("too many users: at most {USERS_MAX}")));
-        }
-        self.require_level()?;
-        let users = Vec::from_iter(users.iter().copied().filter(|user| is_user_id(*user)));
-        let read = |row: &IdentityRow| Vec::from_iter(row.devices.iter().map(|device| device.keys.clone()));
-        Ok(self.read_identities(&users, read).await?.concat())
     }
 
     /// Reads each user's row with every acknowledged change. A user without one counts as having an empty one.

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //!   an account's identity and devices          `devices`
+//!   other users' devices, and who sees them    `directory`
 //!   a conversation's members and devices       `roster`
 //!   new entries, asks and shares               `append`
 //!   reading and trimming a key log             `key_log`
@@ -12,6 +13,7 @@
 
 mod append;
 mod devices;
+mod directory;
 mod key_log;
 mod roster;
 

@@ -4,13 +4,14 @@
 //! between raises the count of changes, and so fails the entry that is checked against this roster.
 
 use logstore::id::{ConversationId, HistoryId, TimeMs, UserId};
-use sequencer::state::{Encryption, IdentityRow, StateView};
-use sequencer::{Command, DeviceStep};
+use sequencer::state::{Encryption, IdentityRow, SYSTEM_USER, StateView};
+use sequencer::{Command, DeviceStep, Refusal};
 use skein_key_formats::DeviceId;
 
 use super::{Keys, encryption_of, require_member};
 use crate::RequestError;
 use crate::outcome::accepted;
+use crate::read::summary::peer_of;
 use crate::scheduling::concurrent::try_concurrently;
 use crate::service::group::current_members_after;
 use crate::service::parse_conversation_id;
@@ -29,25 +30,37 @@ pub struct Roster {
 /// One member's devices.
 struct Account {
     devices: Vec<(TimeMs, DeviceId, UserId)>,
+    recovery: Option<DeviceId>,
     /// Whether the account will notify the conversation when they change.
     is_watched: bool,
 }
 
 impl Keys {
-    /// Returns the roster to a member.
+    /// Returns the roster to a member. If their peer in a 1:1 does not let them write, it has only that peer's recovery
+    /// device, and does not show whether the peer's devices have changed.
     pub async fn roster(&self, user: UserId, conversation: ConversationId) -> Result<Roster, RequestError> {
-        let keys = self.read_keys(user, conversation).await?;
-        let accounts = self.read_accounts(conversation, &self.members(conversation).await?).await?;
+        let (mut keys, is_refused) = self.read_keys(user, conversation).await?;
+        let mut accounts = self.read_accounts(conversation, &self.members(conversation).await?).await?;
+        if is_refused {
+            (keys.valid, keys.authors) = (Vec::new(), Vec::new());
+            for Account { devices, recovery, .. } in &mut accounts {
+                devices.retain(|(_, device, owner)| *owner == user || Some(*device) == *recovery);
+            }
+        }
         Ok(self.roster_of(keys, accounts))
     }
 
-    /// Like `roster`, and makes every member's account notify the conversation of its next change.
+    /// Like `roster`, and makes every member's account notify the conversation of its next change. Fails if the user's peer
+    /// in a 1:1 does not let them write.
     pub(super) async fn watch_roster(
         &self,
         user: UserId,
         conversation: ConversationId,
     ) -> Result<Roster, RequestError> {
-        let keys = self.read_keys(user, conversation).await?;
+        let (keys, is_refused) = self.read_keys(user, conversation).await?;
+        if is_refused {
+            return Err(Refusal::NotAllowed.into());
+        }
         let members = self.members(conversation).await?;
         let accounts = self.read_accounts(conversation, &members).await?;
         let (mut watched, mut unwatched) = (Vec::new(), Vec::new());
@@ -75,11 +88,15 @@ impl Keys {
         Ok(members)
     }
 
-    async fn read_keys(&self, user: UserId, conversation: ConversationId) -> Result<Encryption, RequestError> {
+    /// Also returns whether this is a 1:1 in which the peer does not let the user write.
+    async fn read_keys(&self, user: UserId, conversation: ConversationId) -> Result<(Encryption, bool), RequestError> {
         parse_conversation_id(conversation)?;
+        let is_peer_lower = peer_of(conversation, user) < user;
         let read = |state: &StateView<'_>| {
             require_member(state, conversation, user)?;
-            encryption_of(state, conversation).cloned()
+            let is_refused = user != SYSTEM_USER
+                && state.direct_state(conversation).is_some_and(|direct| !direct.admits_other(is_peer_lower));
+            encryption_of(state, conversation).map(|keys| (keys.clone(), is_refused))
         };
         self.core.shard_of(conversation).read_linearizable(read).await?
     }
@@ -91,6 +108,7 @@ impl Keys {
     ) -> Result<Vec<Account>, RequestError> {
         let read = |row: &IdentityRow| Account {
             devices: row.devices.iter().map(|one| (one.enrolled, one.id(), one.keys.credential.user)).collect(),
+            recovery: row.devices.iter().find(|one| one.keys.credential.is_recovery()).map(|one| one.id()),
             is_watched: row.watchers.contains(&conversation),
         };
         self.read_identities(users, read).await

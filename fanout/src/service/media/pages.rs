@@ -15,12 +15,11 @@ use std::time::{Duration, Instant};
 use hashbrown::{HashMap, HashSet};
 use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
 use parking_lot::Mutex;
-use sequencer::state::{Erasure, MediaPage, MediaRow, SYSTEM_USER, StateView};
+use sequencer::state::{Erasure, MediaPage, MediaRow, SYSTEM_USER};
 use sequencer::{Level, MediaStep};
 use tokio::sync::Semaphore;
 
 use super::{Media, no_such_media, stored_media_row};
-use crate::scheduling::concurrent::try_concurrently;
 use crate::{RequestError, yield_now};
 
 /// Maximum number of a file's pages that one sweep releases.
@@ -125,7 +124,7 @@ impl Media {
         }
         if by.is_none() && user != SYSTEM_USER {
             // The list only saves lookups, so the search goes on without it if a shard is unreachable.
-            search.conversations = self.conversations_of(user).await.ok();
+            search.conversations = self.core.conversations_of(user).await.ok();
         }
         while let Some(page) = search.next_page() {
             let _permit = self.searches.reads.acquire().await;
@@ -136,19 +135,6 @@ impl Media {
             yield_now().await;
         }
         Ok(false)
-    }
-
-    /// The conversations that a user belongs to or has left.
-    async fn conversations_of(&self, user: UserId) -> Result<HashSet<ConversationId>, RequestError> {
-        let read_shards = || async {
-            let mut reads = Vec::new();
-            for shard in self.core.current_shards_of_user(user).await {
-                let list = move |state: &StateView<'_>| state.places_of(user).into_vec();
-                reads.push(self.core.shard(shard).read_linearizable(list));
-            }
-            try_concurrently(reads).await
-        };
-        Ok(self.core.sequencer.across_splits(read_shards).await?.into_iter().flatten().collect())
     }
 
     async fn can_read_message_in_page(&self, search: &Search, page: u32) -> Result<bool, RequestError> {

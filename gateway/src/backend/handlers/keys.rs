@@ -69,13 +69,13 @@ pub(super) async fn remove(core: &LocalCore, caller: Caller, body: Bytes) -> Ans
     done(core.services().keys.remove(session_of(caller), device).await)
 }
 
-pub(super) async fn get(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
+pub(super) async fn get(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let users = Vec::from_iter(parse::<proto::GetKeys>(body)?.users.into_iter().map(UserId));
     let convert = |DeviceKeys { credential, package }| proto::DeviceKeys {
         credential: credential.encode().into(),
         key_package: package,
     };
-    let devices = core.services().keys.published(&users).await?.into_iter().map(convert).collect();
+    let devices = core.services().keys.published(caller.user, &users).await?.into_iter().map(convert).collect();
     Ok(encode(&proto::KeysList { devices }))
 }
 
