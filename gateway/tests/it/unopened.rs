@@ -26,12 +26,12 @@ async fn every_request_gets_the_same_answer_whether_or_not_the_peer_has_opened_t
         let answer = ask(&mut of_ben, operation, &opened).await;
         assert_eq!(answer, ask(&mut of_ben, operation, &unopened).await, "{}", operation.name());
     }
-    let absent = Some(Err(Code::NoSuchConversation));
-    assert_eq!(ask(&mut of_ben, Operation::History, &opened).await, absent);
-    assert_eq!(ask(&mut of_ada, Operation::History, &opened).await, Some(Ok(())));
+    assert_eq!(ask(&mut of_ben, Operation::History, &opened).await, Some(Ok(())));
+    assert_eq!(ask(&mut of_ben, Operation::ListPins, &opened).await, Some(Err(Code::NoSuchConversation)));
+    assert_eq!(ask(&mut of_ada, Operation::ListPins, &opened).await, Some(Ok(())));
 
     open(&mut of_ben, "ada").await;
-    assert_eq!(ask(&mut of_ben, Operation::History, &opened).await, Some(Ok(())));
+    assert_eq!(ask(&mut of_ben, Operation::ListPins, &opened).await, Some(Ok(())));
     node.drain().await;
 }
 

@@ -97,8 +97,10 @@ fn to_draining_error_if_stopping(core: &LocalCore, fault: RequestError) -> Reque
 macro_rules! dispatch {
     ($($operation:ident => $($handler:ident)::+;)*) => {
         async fn dispatch(core: &LocalCore, caller: Caller, operation: Operation, body: Bytes) -> Answer {
-            if let Some(direct) = unopened::direct_to_check(operation, &body) {
-                Box::pin(core.services().conversations.require_opened(caller.user, direct)).await?;
+            if let Some(direct) = unopened::direct_to_check(operation, &body)
+                && let Err(fault) = Box::pin(core.services().conversations.require_opened(caller.user, direct)).await
+            {
+                return unopened::answer(core, operation, body, fault);
             }
             match operation {
                 $(Operation::$operation => Box::pin($($handler)::+(core, caller, body)).await,)*
