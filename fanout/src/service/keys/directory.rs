@@ -36,8 +36,10 @@ impl Keys {
         let mut listings = self.core.map_linearizably(&users, |user| ConversationId::system(*user), read).await?;
         if listings.iter().any(Listing::needs_conversation) {
             let conversations = self.encrypted_conversations_of(reader).await?;
-            for listing in listings.iter_mut().filter(|listing| listing.needs_conversation()) {
-                self.keep_needed_devices(listing, reader, &conversations).await?;
+            for listing in &mut listings {
+                if listing.needs_conversation() {
+                    self.keep_needed_devices(listing, reader, &conversations).await?;
+                }
             }
         }
         Ok(listings.into_iter().flat_map(|listing| listing.devices).collect())
