@@ -6,6 +6,7 @@ use fanout::Code;
 use gateway::wire::operation::Operation;
 use gateway::wire::{convert, proto};
 use logstore::id::{ConversationId, UserId};
+use sequencer::state::RevokedKey;
 use serde_json::json;
 use skein_test_support::wait_for;
 use tokio::net::TcpStream;
@@ -128,6 +129,36 @@ async fn a_revoked_keys_tokens_connections_and_registrations_end_unless_they_are
     assert_eq!(Vec::from_iter(devices.woken.iter().map(|device| &device.name)), ["own", "rotated", "rotated itself"]);
     drop(own);
     gateway.drain().await;
+    node.drain().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_revoked_key_stays_ended_after_the_cluster_has_forgotten_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = start_with(dir.path(), |_| {}).await;
+    let (admin, server) = (Api::admin(&node), node.client_addr());
+    let mut own = add_device(server, &register(&node, "ann").await.access_token, "own").await;
+    let mut tokens = Vec::new();
+    for (name, keep_tokens) in [("rotated", true), ("leaked", false)] {
+        let key = admin.create_key(name, &["tokens"]).await;
+        let token = text(&key.ok("user.mint_tokens", json!({"names": ["ann"]})).await["tokens"][0]["access_token"]);
+        drop(add_device(server, &token, name).await);
+        admin.ok("service_key.revoke", json!({"name": name, "keep_tokens": keep_tokens})).await;
+        tokens.push(token);
+    }
+    let backend = &node.services().backend;
+    for _ in 0..RevokedKey::MAX + 8 {
+        backend.create_key("later", 0).await.unwrap();
+        backend.revoke_key("later", false, |_| true).await.unwrap();
+    }
+    assert_eq!(node.sequencer().current_facts().await.unwrap().revoked_keys().count(), RevokedKey::MAX + 1);
+
+    connect(server).await.hello(hello(&tokens[0])).await;
+    let refused = connect(server).await.call::<proto::HelloReply>(Operation::Hello, &hello(&tokens[1])).await;
+    assert_eq!(refused.map(drop).map_err(|error| error.code), Err(Code::Unauthenticated.number()));
+    let devices: proto::DeviceList = own.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();
+    assert_eq!(Vec::from_iter(devices.woken.iter().map(|device| &device.name)), ["own", "rotated"]);
+    drop(own);
     node.drain().await;
 }
 

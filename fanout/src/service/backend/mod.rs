@@ -21,6 +21,7 @@ use crate::{Code, RequestError};
 
 pub use broadcast::BroadcastStatus;
 pub use directory::GroupSummary;
+pub(in crate::service) use keys::MinterStatus;
 pub use keys::is_service_key;
 pub use users::{UserPage, UserSummary};
 

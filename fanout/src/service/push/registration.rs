@@ -9,6 +9,7 @@ use sequencer::state::{PushToken, StateView};
 use sequencer::{Command, Level, Refusal, Token, TokenChange, TokenOf};
 
 use crate::outbound::push::Providers;
+use crate::service::backend::MinterStatus;
 use crate::service::push::worker;
 use crate::service::{ServiceContext, is_user_id, no_such_user};
 use crate::{Code, RequestError};
@@ -93,9 +94,14 @@ impl Devices {
             };
             tokens.into_iter().filter(is_signed_in).cloned().collect()
         };
-        let mut tokens: Vec<PushToken> = self.core.home_shard_of(user).look(signed_in).await?;
-        tokens.retain(|token| !self.core.is_minter_ended(token.minter));
-        Ok(tokens)
+        let tokens: Vec<PushToken> = self.core.home_shard_of(user).look(signed_in).await?;
+        let mut valid = Vec::with_capacity(tokens.len());
+        for token in tokens {
+            if self.core.minter_status(token.minter).await? == MinterStatus::Valid {
+                valid.push(token);
+            }
+        }
+        Ok(valid)
     }
 
     /// Whether one of the devices in `listed` has been signed out since, or on a node that the list lagged behind.

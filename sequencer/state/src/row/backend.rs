@@ -4,6 +4,8 @@
 //! ```text
 //!  name                 value                              shard
 //!  service-key/NAME     SCOPES CREATED_MS HASH             the first
+//!  ended-minter/MINTER  REVOKED_MS                         the first
+//!  kept-minter/MINTER   REVOKED_MS                         the first
 //!  broadcast/ID         REQUEST_ID TEXT                    the first
 //!  broadcast-progress   ID USER                            each
 //! ```
@@ -24,6 +26,8 @@ pub const SYSTEM_USER: UserId = UserId(0);
 pub const SYSTEM_SIGNAL_NAME: &str = "system";
 
 const SERVICE_KEY_PREFIX: &str = "service-key/";
+const ENDED_MINTER_PREFIX: &str = "ended-minter/";
+const KEPT_MINTER_PREFIX: &str = "kept-minter/";
 const BROADCAST_PREFIX: &str = "broadcast/";
 const BROADCAST_PROGRESS_NAME: &str = "broadcast-progress";
 
@@ -50,6 +54,16 @@ impl ServiceKey {
         ServiceKey { name, scopes, hash, created }
     }
 
+    /// The number by which tokens and push registrations name this key.
+    pub fn minter(&self) -> u32 {
+        ServiceKey::minter_of(self.hash as u64)
+    }
+
+    /// The minter of the key whose hash has these low bits. It is never 0, which names nobody, nor 1, the administrator.
+    pub fn minter_of(key_id: u64) -> u32 {
+        (key_id as u32).max(2)
+    }
+
     /// The name and value of the metadata item that stores this key.
     pub fn to_metadata_item(&self) -> (String, String) {
         let ServiceKey { name, scopes, hash, created } = self;
@@ -61,6 +75,34 @@ impl ServiceKey {
         let mut fields = value.split(' ');
         let (scopes, created) = (fields.next()?.parse().ok()?, TimeMs(fields.next()?.parse().ok()?));
         Some(ServiceKey { name, scopes, created, hash: u128::from_str_radix(fields.next()?, 16).ok()? })
+    }
+}
+
+/// What the cluster remembers of a service key that it has revoked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RevokedKey {
+    /// The key's [`ServiceKey::minter`].
+    pub minter: u32,
+    /// Whether its tokens and push registrations stay valid.
+    pub keeps_tokens: bool,
+    /// The time of the revocation.
+    pub revoked: TimeMs,
+}
+
+impl RevokedKey {
+    /// Maximum number of remembered keys that keep their tokens, and of those that do not.
+    pub const MAX: usize = 128;
+
+    /// The name and value of the metadata item that stores this key.
+    pub fn to_metadata_item(&self) -> (String, String) {
+        let prefix = if self.keeps_tokens { KEPT_MINTER_PREFIX } else { ENDED_MINTER_PREFIX };
+        (format!("{prefix}{}", self.minter), self.revoked.0.to_string())
+    }
+
+    fn from_metadata_item((name, value): (&str, &str)) -> Option<RevokedKey> {
+        let kept = name.strip_prefix(KEPT_MINTER_PREFIX);
+        let minter = kept.or_else(|| name.strip_prefix(ENDED_MINTER_PREFIX))?.parse().ok()?;
+        Some(RevokedKey { minter, keeps_tokens: kept.is_some(), revoked: TimeMs(value.parse().ok()?) })
     }
 }
 
@@ -136,6 +178,11 @@ impl ClusterMetadata {
     /// The service keys, in order of name.
     pub fn service_keys(&self) -> impl Iterator<Item = ServiceKey> {
         self.iter().filter_map(ServiceKey::from_metadata_item)
+    }
+
+    /// The service keys that were revoked last.
+    pub fn revoked_keys(&self) -> impl Iterator<Item = RevokedKey> {
+        self.iter().filter_map(RevokedKey::from_metadata_item)
     }
 
     /// The stored broadcasts, oldest first.

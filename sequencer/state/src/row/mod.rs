@@ -35,7 +35,7 @@ pub use account::last_seen::LastSeenRow;
 pub use account::person::{AccountStatus, Contact, Person, Profile};
 pub use account::{NameRow, PhcMark, SessionRow, UserRow};
 pub use audit::AuditLog;
-pub use backend::{Broadcast, BroadcastPosition, SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey};
+pub use backend::{Broadcast, BroadcastPosition, RevokedKey, SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey};
 pub use bot::{Bot, BotKey, Bots};
 pub use cluster::{ClusterMap, MediaDisposition, NodeRecord, NodeState, RemovedNode};
 pub use contact::{Peer, RelationRow};

@@ -79,9 +79,9 @@ pub use crate::row::{
     Figures, Floor, Follower, Followers, Friendship, GroupRow, GroupSettings, Importing, InGroup, InboxRow, Interval,
     JoinLink, Key, Layout, MEMBERS_MAX, MediaRow, MemberRow, MembershipBody, MergedSpan, NameRow, News, OutboxHead,
     OwnRow, Peer, Pending, Person, PersonalRow, PhcMark, Pin, PlaceIndexStage, Profile, PushToken, PushTokensRow,
-    Reacted, ReactedBody, Reaction, Reactor, ReactorsRow, RecallBody, Recalled, RedactionTarget, RelationRow, Role,
-    SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed, Unfinished,
-    Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees, name_home,
+    Reacted, ReactedBody, Reaction, Reactor, ReactorsRow, RecallBody, Recalled, RedactionTarget, RelationRow,
+    RevokedKey, Role, SYSTEM_SIGNAL_NAME, SYSTEM_USER, ServiceKey, SessionRow, ShardRow, SignalBody, Silenced, Trimmed,
+    Unfinished, Upkeep, UploadsRow, UserRow, UserShardsRow, WhoMayWrite, WhoSees, name_home,
 };
 #[doc(hidden)]
 pub use crate::row::{Audience, OpenPeriod, Room, WatcherRow};

@@ -311,8 +311,9 @@ impl StateRowBuilder<'_, '_, '_> {
 
     fn add_service_keys(&mut self, line: Line) -> anyhow::Result<()> {
         match line {
-            Line::Export(header) if !header.service_keys.is_empty() => {
-                let metadata = to_cluster_metadata(&header.service_keys).map_err(anyhow::Error::msg)?;
+            Line::Export(header) if !header.service_keys.is_empty() || !header.rotated_keys.is_empty() => {
+                let metadata =
+                    to_cluster_metadata(&header.service_keys, &header.rotated_keys).map_err(anyhow::Error::msg)?;
                 Ok(self.content.add_cluster_metadata(metadata)?)
             }
             _ => Ok(()),

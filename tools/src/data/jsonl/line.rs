@@ -16,7 +16,7 @@ use super::member::Member;
 use super::paged::PagedLine;
 use super::record::{Record, Trimmed};
 use super::report::ReportLine;
-use super::service_key::ExportedServiceKey;
+use super::service_key::{ExportedServiceKey, RotatedKey};
 
 /// The export format version that this code writes.
 pub const FORMAT: u32 = 1;
@@ -71,6 +71,9 @@ pub struct Header {
     /// The cluster's service keys, in order of name. Only a complete export has them.
     #[serde(skip_serializing_if = "Vec::is_empty", default)]
     pub service_keys: Vec<ExportedServiceKey>,
+    /// The revoked service keys whose tokens stay valid. Only a complete export has them.
+    #[serde(skip_serializing_if = "Vec::is_empty", default)]
+    pub rotated_keys: Vec<RotatedKey>,
 }
 
 /// The last line: counts and a hash of all earlier lines.

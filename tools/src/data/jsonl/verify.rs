@@ -208,7 +208,9 @@ impl Verifier {
             Line::Export(header) if header.format != FORMAT => {
                 Err(format!("the export has format {}, but this version supports format {FORMAT}", header.format))
             }
-            Line::Export(header) => to_cluster_metadata(&header.service_keys).map(drop).map_err(String::from),
+            Line::Export(header) => {
+                to_cluster_metadata(&header.service_keys, &header.rotated_keys).map(drop).map_err(String::from)
+            }
             Line::Account(account) => self.verify_account(account),
             Line::Name(name) => self.verify_name(name),
             Line::Relation(relation) => self.verify_relation(relation),

@@ -29,7 +29,7 @@ use super::member::Member;
 use super::paged::{LINE_SEQS_MAX, PagedLine};
 use super::removed::{MergedTrimmedRanges, SnapshotRemovals};
 use super::report::ReportLine;
-use super::service_key::ExportedServiceKey;
+use super::service_key::{ExportedServiceKey, rotated_keys};
 
 /// Which conversations and accounts an export includes.
 pub enum ExportScope {
@@ -71,8 +71,11 @@ pub fn write(
         step,
     };
     let complete = matches!(selection, ExportScope::All);
-    let service_keys = if complete { collect_service_keys(sets)? } else { Vec::new() };
-    writer.write_line(&Line::Export(Header { format: FORMAT, complete, service_keys }))?;
+    let mut header = Header { format: FORMAT, complete, service_keys: Vec::new(), rotated_keys: Vec::new() };
+    if complete {
+        add_service_keys(&mut header, sets)?;
+    }
+    writer.write_line(&Line::Export(header))?;
     writer.write_accounts()?;
     writer.write_names()?;
     writer.write_relations()?;
@@ -108,17 +111,17 @@ fn selected_users(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::
     Ok(Some(users))
 }
 
-/// Collects the service keys from the cluster metadata.
-fn collect_service_keys(sets: &[Arc<SegmentSet>]) -> anyhow::Result<Vec<ExportedServiceKey>> {
-    let mut keys = Vec::new();
+/// Adds the service keys from the cluster metadata to the header.
+fn add_service_keys(header: &mut Header, sets: &[Arc<SegmentSet>]) -> anyhow::Result<()> {
     for set in sets {
         for row in scan_state_table(std::slice::from_ref(set), &Key::Facts)? {
             if let (_, Row::Facts(metadata)) = row? {
-                keys.extend(metadata.service_keys().map(ExportedServiceKey::from));
+                header.service_keys.extend(metadata.service_keys().map(ExportedServiceKey::from));
+                header.rotated_keys.extend(rotated_keys(&metadata));
             }
         }
     }
-    Ok(keys)
+    Ok(())
 }
 
 /// Collects the pending erasures of all shards.

@@ -97,7 +97,7 @@ async fn stop_notifications(core: &LocalCore, caller: Caller) -> Result<(), Requ
 
 pub(super) async fn sessions(core: &LocalCore, caller: Caller, body: Bytes) -> Answer {
     let accounts = &core.services().accounts;
-    super::service::key::check_minter(core, caller)?;
+    super::service::key::check_minter(core, caller).await?;
     if SessionCheckBody::is_in(&body) {
         accounts.check_session(parse::<SessionCheckBody>(body)?.about(caller)).await?;
         return Ok(BytesMut::new());

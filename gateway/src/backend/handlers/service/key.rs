@@ -55,26 +55,26 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
 }
 
 pub(crate) async fn revoke(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let (proto::RevokeServiceKey { name, keep_tokens, .. }, backend) = (parse(body)?, &core.services().backend);
-    let key = backend.key_named(&name).await?;
-    let scopes = ServiceScopes::from_bits(key.scopes);
-    // The tokens go first, because a retry needs the key.
-    if !keep_tokens && (scopes.contains(ServiceScope::Tokens) || scopes.contains(ServiceScope::ActAs)) {
-        backend.end_tokens_of(minter_of_key(service_key_id(&key))).await?;
-    }
-    backend.revoke_key(&name).await?;
+    let proto::RevokeServiceKey { name, keep_tokens, .. } = parse(body)?;
+    core.services().backend.revoke_key(&name, keep_tokens, has_tokens).await?;
     Ok(BytesMut::new())
 }
 
+/// Whether tokens or push registrations can name a key with these scopes.
+fn has_tokens(scopes: u32) -> bool {
+    let scopes = ServiceScopes::from_bits(scopes);
+    scopes.contains(ServiceScope::Tokens) || scopes.contains(ServiceScope::ActAs)
+}
+
 /// Fails if the caller's token was ended with the service key that minted it.
-pub(in crate::backend::handlers) fn check_minter(core: &LocalCore, caller: Caller) -> Result<(), RequestError> {
-    core.services().backend.check_minter(key_behind(caller))
+pub(in crate::backend::handlers) async fn check_minter(core: &LocalCore, caller: Caller) -> Result<(), RequestError> {
+    core.services().backend.check_minter(key_behind(caller)).await
 }
 
 /// The service key that acts as the caller or has minted their token, as a minter. 0 if there is none.
 pub(in crate::backend::handlers) fn key_behind(caller: Caller) -> u32 {
     match caller.role {
-        Role::ActAs(key) => minter_of_key(key),
+        Role::ActAs(key) => ServiceKey::minter_of(key),
         _ if caller.minter == ADMIN_MINTER => 0,
         _ => caller.minter,
     }
@@ -82,11 +82,7 @@ pub(in crate::backend::handlers) fn key_behind(caller: Caller) -> u32 {
 
 /// The number by which a token that this caller mints names its minter.
 pub(in crate::backend::handlers) fn minter_of(caller: Caller) -> u32 {
-    if caller.role == Role::Admin { ADMIN_MINTER } else { minter_of_key(caller.session) }
-}
-
-fn minter_of_key(key_id: u64) -> u32 {
-    (key_id as u32).max(ADMIN_MINTER + 1)
+    if caller.role == Role::Admin { ADMIN_MINTER } else { ServiceKey::minter_of(caller.session) }
 }
 
 /// Checks that the tokens of this minter may delete an account. Those of a service key lose that power with the key.
@@ -94,8 +90,7 @@ pub(in crate::backend::handlers) async fn check_minter_may_delete(
     core: &LocalCore,
     minter: u32,
 ) -> Result<(), RequestError> {
-    let allows =
-        |key: &ServiceKey| minter_of_key(service_key_id(key)) == minter && key.scopes & MINTED_TOKENS_MAY_DELETE != 0;
+    let allows = |key: &ServiceKey| key.minter() == minter && key.scopes & MINTED_TOKENS_MAY_DELETE != 0;
     if minter == ADMIN_MINTER || core.services().backend.list_keys().await?.iter().any(allows) {
         return Ok(());
     }
