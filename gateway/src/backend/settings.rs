@@ -4,6 +4,8 @@
 //!   skein cluster set ──▶ cluster metadata ──every second──▶ each node ──with its clock poll──▶ each standalone gateway
 //! ```
 //!
+//! The service keys whose tokens have ended travel the same way.
+//!
 //! Invariants: the cluster's value of a key wins over the process's own. A value that does not fit this process's
 //! configuration is left out with a warning, and the others still apply.
 
@@ -28,6 +30,8 @@ pub(crate) struct Settings {
     pub(crate) abuse: Live<AbuseConfig>,
     /// The cluster's log level, if it has one.
     pub(crate) log_level: watch::Sender<Option<String>>,
+    /// The minters of the service keys that were last revoked with their tokens.
+    pub(crate) ended_minters: watch::Sender<Vec<u32>>,
     applied: Mutex<Applied>,
 }
 
@@ -42,6 +46,7 @@ struct Applied {
 #[derive(Clone, Debug)]
 pub(crate) struct StoredSettings {
     pub(crate) values: SettingValues,
+    pub(crate) ended_minters: Vec<u32>,
     /// Rises with time, on all nodes alike. 0 from a release that has no settings.
     pub(crate) version: u64,
 }
@@ -49,7 +54,8 @@ pub(crate) struct StoredSettings {
 impl StoredSettings {
     pub(crate) fn seen_by(sequencer: &Sequencer) -> StoredSettings {
         let (metadata, index) = sequencer.versioned_facts();
-        StoredSettings { values: stored_in(&metadata), version: index.0 }
+        let ended_minters = metadata.revoked_keys().filter(|key| !key.keeps_tokens).map(|key| key.minter).collect();
+        StoredSettings { values: stored_in(&metadata), ended_minters, version: index.0 }
     }
 }
 
@@ -62,14 +68,21 @@ pub(crate) fn stored_in(metadata: &ClusterMetadata) -> SettingValues {
 impl Settings {
     pub(crate) fn new(own: &Config, limits: Live<Limits>) -> Arc<Settings> {
         let (abuse, log_level) = (Arc::new(own.abuse.clone()).into(), watch::Sender::new(None));
-        Arc::new(Settings { own: own.clone(), limits, abuse, log_level, applied: Mutex::default() })
+        let ended_minters = watch::Sender::new(Vec::new());
+        Arc::new(Settings { own: own.clone(), limits, abuse, log_level, ended_minters, applied: Mutex::default() })
     }
 
     /// Takes over the cluster's values, unless they are the same as last time or older.
-    pub(crate) fn apply(&self, StoredSettings { values, version }: StoredSettings) {
+    pub(crate) fn apply(&self, StoredSettings { values, ended_minters, version }: StoredSettings) {
         let mut applied = self.applied.lock();
         applied.version = version.max(applied.version);
-        if version < applied.version || applied.values == values {
+        if version < applied.version {
+            return;
+        }
+        if *self.ended_minters.borrow() != ended_minters {
+            self.ended_minters.send_replace(ended_minters);
+        }
+        if applied.values == values {
             return;
         }
         let (config, fitting, mut warnings) = self.fit(values.clone());
@@ -116,12 +129,12 @@ mod tests {
         let settings = Settings::new(&Config::dev(), Live::default());
         let values = [("limits.friends", "7"), ("limits.of_a_later_release", "1"), ("limits.text_bytes", "1MiB")];
         let values = values.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
-        settings.apply(StoredSettings { values, version: 2 });
-        settings.apply(StoredSettings { values: SettingValues::new(), version: 1 });
+        settings.apply(StoredSettings { values, ended_minters: Vec::new(), version: 2 });
+        settings.apply(StoredSettings { values: SettingValues::new(), ended_minters: Vec::new(), version: 1 });
         assert_eq!(*settings.limits, Limits { friends: 7, ..Config::dev().limits });
         let warnings = settings.warnings();
         assert!(warnings.len() == 2 && warnings[1].starts_with("the cluster's limits.text_bytes does"), "{warnings:?}");
-        settings.apply(StoredSettings { values: SettingValues::new(), version: 3 });
+        settings.apply(StoredSettings { values: SettingValues::new(), ended_minters: Vec::new(), version: 3 });
         assert_eq!((&*settings.limits, settings.warnings()), (&Config::dev().limits, Vec::new()));
     }
 }

@@ -113,16 +113,22 @@ async fn a_revoked_keys_tokens_connections_and_registrations_end_unless_they_are
         drop(add_device(server, &token, name).await);
         let by_key = format!("{name} itself");
         key.acting_as("ann").ok("device.register", json!({"device": by_key, "provider": "log", "token": by_key})).await;
-        let mut open = connect(server).await;
-        open.hello(hello(&token)).await;
+        let mut connections = [connect(node.client_addr()).await, connect(server).await];
+        for open in &mut connections {
+            open.hello(hello(&token)).await;
+        }
 
         admin.ok("service_key.revoke", json!({"name": name, "keep_tokens": keep_tokens})).await;
-        if keep_tokens {
-            sessions(&mut open).await;
-        } else {
+        for open in &mut connections {
+            if keep_tokens {
+                sessions(open).await;
+                continue;
+            }
+            // The periodic session check gives another reason.
+            let closing = open.closing().await.unwrap();
+            assert_eq!(closing.code, Code::SessionOver.number());
+            assert!(closing.message.ends_with("has been revoked"), "{closing:?}");
             assert_refused(server, &token, name).await;
-            let refused = open.call::<proto::SessionList>(Operation::ListSessions, &proto::ListSessions {}).await;
-            assert_eq!(refused.unwrap_err().code, Code::SessionOver.number());
         }
     }
     let devices: proto::DeviceList = own.call(Operation::ListDevices, &proto::ListDevices::default()).await.unwrap();

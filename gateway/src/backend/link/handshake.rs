@@ -102,7 +102,11 @@ impl CoreLink {
 }
 
 fn decode_settings(greeted: &proto::Greeted) -> StoredSettings {
-    StoredSettings { values: greeted.settings.clone().into_iter().collect(), version: greeted.settings_version }
+    StoredSettings {
+        values: greeted.settings.clone().into_iter().collect(),
+        ended_minters: greeted.ended_minters.clone(),
+        version: greeted.settings_version,
+    }
 }
 
 impl Handshake {

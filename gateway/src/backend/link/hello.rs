@@ -62,6 +62,7 @@ fn greet(served: &ServerState, greeting: &proto::Greeting) -> Result<proto::Gree
         clock_checked: sequencer.clock_off_ms().is_some(),
         settings: settings.values.into_iter().collect(),
         settings_version: settings.version,
+        ended_minters: settings.ended_minters,
         web_push: served.core.web_push(),
         now_ms: served.core.now().0,
         unwell: served.core.ailment().is_some(),

@@ -148,6 +148,7 @@ pub(super) async fn greet(
         Arc::clone(gateway.core()).register_device(claims.user, device);
         gateway.catch_up(connection);
     }
+    gateway.close_if_key_revoked(connection);
     if !is_known {
         gateway.close_if_session_ended(connection);
     }

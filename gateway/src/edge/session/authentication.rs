@@ -101,6 +101,7 @@ impl Gateway {
         let Ok(SessionStatus::Over(why)) = tokio::time::timeout(within, self.session_status(caller, &device)).await
         else {
             connection.set_caller(caller);
+            self.close_if_key_revoked(connection);
             return Ok(());
         };
         connection.set_credential(&previous);

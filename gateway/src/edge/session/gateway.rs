@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use sequencer::Clock;
 use skein_protocol::limits::ANSWER_WITHIN;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::authentication::{SessionStatus, describe_device};
@@ -20,6 +20,7 @@ use super::catch_up;
 use super::deliver::ShardSchedulers;
 use super::metrics::GatewayMetrics;
 use super::registry::Registry;
+use super::revocation;
 use super::rooms::Rooms;
 use super::wake::WakeQueue;
 use crate::auth::{Claims, Throttle, Verifier};
@@ -73,6 +74,7 @@ pub struct Gateway {
     waiting: Semaphore,
     verify_throttle: Throttle,
     pub(super) session_checks: Semaphore,
+    pub(super) ended_minters: watch::Receiver<Vec<u32>>,
     /// Throttles the authentication of new connections, which also paces all later work for them. It has one permit per
     /// two worker threads, so that half of the CPU is left for existing connections.
     pub(super) admission_throttle: Throttle,
@@ -95,7 +97,7 @@ impl Gateway {
         clock: Arc<dyn Clock>,
     ) -> Arc<Gateway> {
         let (workers, limits) = (Handle::current().metrics().num_workers(), settings.limits.clone());
-        Arc::new_cyclic(|me| Gateway {
+        let gateway = Arc::new_cyclic(|me| Gateway {
             id: GatewayId(rand::random()),
             scratch: PerShard::default(),
             schedulers: ShardSchedulers::default(),
@@ -108,6 +110,7 @@ impl Gateway {
             waiting: Semaphore::new(CONCURRENT_CATCH_UPS_MAX),
             verify_throttle: Throttle::default(),
             session_checks: Semaphore::new(TOKEN_CHECKS_MAX + http.requests as usize),
+            ended_minters: settings.ended_minters.subscribe(),
             admission_throttle: Throttle::new(workers.div_ceil(2)),
             waking: Arc::new(WakeQueue::new(workers)),
             stopping: CancellationToken::new(),
@@ -118,7 +121,9 @@ impl Gateway {
             tokens,
             limits,
             clock,
-        })
+        });
+        tokio::spawn(revocation::follow(Arc::downgrade(&gateway), gateway.ended_minters.clone()));
+        gateway
     }
 
     /// Shuts down gracefully: stops accepting connections, asks every client to reconnect elsewhere, waits up to
@@ -225,6 +230,13 @@ fn announce_drain(connections: &[Arc<Connection>], reason: &str, within_ms: u64)
     }
 }
 
+/// Closes a connection whose session has ended, after its requests in flight.
+pub(super) async fn close_when_answered(connection: Arc<Connection>, why: RequestError) {
+    connection.refuse_new_requests();
+    wait_until(tokio::time::Instant::now() + ANSWER_WITHIN, || connection.requests() == 0).await;
+    connection.close(Some(&why));
+}
+
 async fn wait_until(deadline: tokio::time::Instant, done: impl Fn() -> bool) {
     while !done() && tokio::time::Instant::now() < deadline {
         tokio::time::sleep(DRAIN_POLL_INTERVAL).await;
@@ -327,9 +339,7 @@ impl Gateway {
         self.runtime.spawn(async move {
             let (caller, device) = (connection.caller(), describe_device(&connection));
             if let SessionStatus::Over(why) = gateway.session_status(caller, &device).await {
-                connection.refuse_new_requests();
-                wait_until(tokio::time::Instant::now() + ANSWER_WITHIN, || connection.requests() == 0).await;
-                connection.close(Some(&why));
+                close_when_answered(connection, why).await;
             }
         });
     }

@@ -3,7 +3,7 @@
 //! | File | Contents |
 //! |---|---|
 //! | `gateway`, `registry` | [`Gateway`], and its table of connections |
-//! | `authentication` | token and session checks |
+//! | `authentication`, `revocation` | token and session checks, and closing the connections of a revoked key |
 //! | `catch_up` | subscribing an attached connection, and sending it what it missed |
 //! | `core_handle` | the calls that a core makes to its gateway |
 //! | `deliver`, `scheduler`, `wake` | live delivery: queueing records, ordering recipients, waking drivers |
@@ -19,6 +19,7 @@ mod gateway;
 mod listing;
 mod metrics;
 mod registry;
+mod revocation;
 mod rooms;
 mod scheduler;
 mod wake;

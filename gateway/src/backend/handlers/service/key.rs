@@ -57,6 +57,8 @@ pub(crate) async fn list(core: &LocalCore, _: Caller, _: Bytes) -> Answer {
 pub(crate) async fn revoke(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
     let proto::RevokeServiceKey { name, keep_tokens, .. } = parse(body)?;
     core.services().backend.revoke_key(&name, keep_tokens, has_tokens).await?;
+    // This node closes the key's connections now, and the others when they next read the settings.
+    core.apply_settings();
     Ok(BytesMut::new())
 }
 
