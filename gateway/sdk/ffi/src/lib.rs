@@ -8,6 +8,7 @@
 //! | `device` | The running client, and the task that consumes its updates |
 //! | `view` | Reads the store into records, with names and delivery states filled in |
 //! | `live` | State that is not stored, and the queues and subscriptions through which changes reach readers |
+//! | `tokens`, `sign_outs` | The tokens of the present sign-in, and those of sign-outs that the server has missed |
 //! | `records` | The plain values that cross the boundary |
 //!
 //! The doc comments of exported items become those of the generated code. They therefore spell names in camel case,
@@ -27,6 +28,7 @@ mod records;
 mod runtime;
 #[cfg(test)]
 mod samples;
+mod sign_outs;
 mod tokens;
 mod view;
 

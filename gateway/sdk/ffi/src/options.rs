@@ -9,6 +9,7 @@ use skein_client::{Backlog, DeviceClass, Options, SessionOptions, Tls, ipconf};
 use crate::convert::parse_count;
 use crate::error::SkeinError;
 use crate::records::DeviceKind;
+use crate::sign_outs::SignOuts;
 
 /// The settings of a client.
 #[derive(Clone, Debug, uniffi::Record)]
@@ -71,6 +72,7 @@ pub(crate) struct Setup {
     pub server: String,
     pub session: SessionOptions,
     pub store: Store,
+    pub sign_outs: SignOuts,
     pub keeps_early_events: bool,
 }
 
@@ -82,11 +84,17 @@ impl Setup {
         if ipconf::is_url(&options.server) {
             ipconf::remember_in(Path::new(&format!("{}-gateways.json", options.store_path)));
         }
-        Ok(Setup { server: options.server, session, store, keeps_early_events: options.keeps_early_events })
+        let sign_outs = SignOuts::new(&options.store_path, &options.server, session.clone());
+        Ok(Setup { server: options.server, session, store, sign_outs, keeps_early_events: options.keeps_early_events })
     }
 }
 
 impl ClientOptions {
+    /// Blocks while it reads certificates. It does not open the store.
+    pub(crate) fn to_sign_outs(&self) -> Result<SignOuts, SkeinError> {
+        Ok(SignOuts::new(&self.store_path, &self.server, self.to_session_options()?))
+    }
+
     fn to_session_options(&self) -> Result<SessionOptions, SkeinError> {
         check_server(&self.server)?;
         for (argument, value) in [("storePath", &self.store_path), ("deviceName", &self.device_name)] {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use skein_client::{Code, Error, Refusal, TokenSource, Tokens, User, UserId};
+use skein_client::{Code, Error, Refusal, TokenSource, Tokens, User};
 use tokio::time::timeout;
 
 use crate::convert::{parse_time, parse_user};
@@ -94,17 +94,17 @@ pub(crate) struct TokenVault {
 
 struct VaultState {
     storage: Option<Arc<dyn TokenStorage>>,
-    /// The user whose tokens this client has loaded or saved.
-    user: Option<UserId>,
+    /// The tokens that this client has last loaded or saved.
+    tokens: Option<Tokens>,
     is_closed: bool,
 }
 
 impl VaultState {
     /// Whether another user has signed in on the storage since. A storage that cannot be read counts as this client's.
     fn is_taken_over(&self) -> bool {
-        let (Some(storage), Some(user)) = (&self.storage, self.user) else { return false };
+        let (Some(storage), Some(own)) = (&self.storage, &self.tokens) else { return false };
         let saved = storage.load().ok().flatten();
-        saved.as_deref().and_then(parse_saved).is_some_and(|tokens| tokens.user.id != user)
+        saved.as_deref().and_then(parse_saved).is_some_and(|tokens| tokens.user.id != own.user.id)
     }
 }
 
@@ -114,7 +114,7 @@ fn parse_saved(saved: &str) -> Option<Tokens> {
 
 impl TokenVault {
     pub(crate) fn new(storage: Option<Arc<dyn TokenStorage>>) -> TokenVault {
-        TokenVault { state: Mutex::new(VaultState { storage, user: None, is_closed: false }) }
+        TokenVault { state: Mutex::new(VaultState { storage, tokens: None, is_closed: false }) }
     }
 
     /// Makes a call on a thread that may block, and waits for it for a limited time. Must be called from a task.
@@ -133,7 +133,7 @@ impl TokenVault {
         let saved = self.state.lock().storage.as_ref().map(|storage| storage.load()).transpose()?.flatten();
         let saved = saved.ok_or_else(|| SkeinError::SignedOut { reason: "no tokens are stored".into() })?;
         let tokens = parse_saved(&saved);
-        self.state.lock().user = tokens.as_ref().map(|tokens| tokens.user.id);
+        self.state.lock().tokens.clone_from(&tokens);
         tokens.ok_or_else(|| SkeinError::SignedOut { reason: "the stored tokens are damaged".into() })
     }
 
@@ -147,8 +147,13 @@ impl TokenVault {
         if state.is_taken_over() {
             return Err(SkeinError::SignedOut { reason: "another user has signed in".into() });
         }
-        state.user = Some(tokens.user.id);
+        state.tokens = Some(tokens.clone());
         state.storage.as_ref().map_or(Ok(()), |storage| storage.save(json))
+    }
+
+    /// The client's newest tokens, unless they have been erased or come from a provider.
+    pub(crate) fn current(&self) -> Result<Option<Tokens>, SkeinError> {
+        Ok(self.state.lock().tokens.clone())
     }
 
     /// Deletes the tokens. Once that has succeeded, this does nothing, because the storage may hold a later sign-in.
@@ -159,12 +164,13 @@ impl TokenVault {
             storage.clear()?;
         }
         state.storage = None;
+        state.tokens = None;
         Ok(())
     }
 
     /// Lets go of the storage, and leaves the tokens in it.
     pub(crate) fn release(&self) -> Result<(), SkeinError> {
-        *self.state.lock() = VaultState { storage: None, user: None, is_closed: true };
+        *self.state.lock() = VaultState { storage: None, tokens: None, is_closed: true };
         Ok(())
     }
 }
@@ -224,6 +230,8 @@ fn to_session_error(error: SkeinError) -> Error {
 #[cfg(test)]
 mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
+
+    use skein_client::UserId;
 
     use super::*;
 

@@ -9,6 +9,7 @@ import skein.SkeinClient
 import skein.SkeinException
 import skein.TokenProvider
 import skein.connectionFlow
+import skein.finishSignOut
 import skein.parseTokens
 import skein.trustPlatformRoots
 import skein.webPushToken
@@ -18,6 +19,7 @@ import java.net.Socket
 import java.nio.file.Files
 import java.nio.file.attribute.PosixFilePermissions
 import java.security.KeyStore
+import java.util.concurrent.atomic.AtomicInteger
 import javax.net.ssl.KeyManagerFactory
 import javax.net.ssl.SSLContext
 import kotlin.test.assertContains
@@ -66,6 +68,26 @@ val accountTests = listOf(
         assertEquals(emptyList(), second.messages(chat))
         assertFalse(tokens.exists())
         assertFailsWith<SkeinException.SignedOut> { second.sendText(chat, "too late") }
+    },
+    Test("a sign-out without a network ends the session once the server can be reached") {
+        val target = AtomicInteger(node.port)
+        Proxy { target.get() }.use { proxy ->
+            val (name, tokens) = newName() to newFile()
+            val options = options().copy(server = "127.0.0.1:${proxy.port}")
+            val phone = newUser(name, options, FileTokenStorage(tokens))
+            val tablet = online(SkeinClient.signIn(options(), name, PASSWORD))
+            phone.suspendAndWait()
+            // The HTTP port answers like the sign-in page of a public network.
+            target.set(node.httpPort)
+            assertFalse(phone.signOut())
+            assertFailsWith<SkeinException.SignedOut> { SkeinClient.restore(options, FileTokenStorage(tokens)) }
+            assertEquals(2, tablet.devices().size)
+
+            target.set(node.port)
+            assertTrue(finishSignOut(options))
+            assertTrue(tablet.devices().single().isCurrent)
+            assertFalse(File("${options.storePath}-sign-outs.json").exists())
+        }
     },
     Test("a new password signs out the other device, and a deleted account cannot sign in") {
         val (name, tokens) = newName() to newFile()

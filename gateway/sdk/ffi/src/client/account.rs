@@ -7,7 +7,9 @@ use skein_client::SignOut;
 use super::SkeinClient;
 use crate::device::Device;
 use crate::error::SkeinError;
+use crate::options::ClientOptions;
 use crate::records::SignedInDevice;
+use crate::runtime::{run, run_blocking};
 use crate::tokens::TokenVault;
 
 #[uniffi::export]
@@ -55,7 +57,8 @@ impl SkeinClient {
     /// it cannot be cancelled. It also deletes the send queue that stays after the server has ended the session.
     ///
     /// A client that is offline, suspended or closed connects once more for this. Returns false if the server still could
-    /// not be told. The session and its push notifications then last until it expires, or is ended from another device.
+    /// not be told. The library then keeps trying while the process runs, and again after `finishSignOut`, `restore` or
+    /// the start of another client on this store.
     pub async fn sign_out(&self) -> Result<bool, SkeinError> {
         self.spawn_uncancellable(sign_out(self.device.clone()))?.await?
     }
@@ -68,6 +71,18 @@ impl SkeinClient {
     }
 }
 
+/// Tells the server of this store's sign-outs that it has missed, and returns whether none is left. Otherwise the library
+/// keeps trying while the process runs. Call it when the app starts without calling `restore` or starting a client.
+#[uniffi::export]
+pub async fn finish_sign_out(options: ClientOptions) -> Result<bool, SkeinError> {
+    run(async move {
+        let sign_outs = run_blocking(move || options.to_sign_outs()).await?;
+        let is_finished = sign_outs.finish().await.is_ok();
+        sign_outs.finish_later().map(|()| is_finished)
+    })
+    .await
+}
+
 async fn delete_account(device: Arc<Device>, password: String, erases_messages: bool) -> Result<(), SkeinError> {
     let connection = device.connection().await?;
     connection.delete_account(&password, erases_messages).await?;
@@ -78,12 +93,29 @@ async fn sign_out(device: Arc<Device>) -> Result<bool, SkeinError> {
     let (client, vault) = (device.client()?, device.vault.clone());
     // Give a client that is connecting the time to do so. Signing out also works without a connection.
     let _ = device.connection().await;
-    let has_told_server = client.sign_out().await;
+    let (sign_outs, user) = (&device.tokens.sign_outs, device.user.lock().clone());
+    let provided = device.tokens.take_token_of(user);
+    let tokens = vault.call(TokenVault::current).await.ok().flatten().or(provided);
+    // The copy comes first, so that the sign-out is finished even if the process dies.
+    let kept = match &tokens {
+        Some(tokens) => sign_outs.add(tokens.clone()).await,
+        None => Ok(()),
+    };
+    let mut has_told_server = client.sign_out().await;
+    // A client that has closed cannot save new tokens, so only the copy can replace an expired one.
+    let can_refresh = kept.is_ok() && tokens.as_ref().is_some_and(|tokens| !tokens.refresh_token.is_empty());
+    if can_refresh && matches!(has_told_server, Ok(false)) {
+        has_told_server = Ok(sign_outs.finish().await.is_ok());
+    }
+    let settled = match tokens {
+        Some(tokens) if matches!(has_told_server, Ok(true)) => sign_outs.remove(tokens.access_token).await,
+        _ => kept.and_then(|()| sign_outs.finish_later()),
+    };
     // The tokens go last. If the process died without them, the app would look signed out while it had the messages.
     let erased = vault.call(TokenVault::erase).await;
     device.wait_for_state(|_| false).await;
     // A client that had closed before reports no change.
     device.subscriptions.wake_all();
-    erased?;
+    erased.and(settled)?;
     Ok(has_told_server?)
 }

@@ -68,7 +68,7 @@ impl SkeinClient {
     }
 
     /// Starts a client on the stored tokens of an earlier sign-in. It needs no connection. Fails with `SignedOut` if no
-    /// tokens are stored.
+    /// tokens are stored, and then does what `finishSignOut` does in the background.
     #[uniffi::constructor]
     pub async fn restore(
         options: ClientOptions,
@@ -76,8 +76,17 @@ impl SkeinClient {
     ) -> Result<SkeinClient, SkeinError> {
         run(async move {
             let vault = Arc::new(TokenVault::new(Some(token_storage)));
-            let tokens = vault.call(TokenVault::load).await?;
-            run_blocking(move || start_refreshing(Setup::open(options)?, tokens, vault)).await
+            let loaded = vault.call(TokenVault::load).await;
+            run_blocking(move || {
+                if loaded.is_err()
+                    && let Ok(sign_outs) = options.to_sign_outs()
+                {
+                    sign_outs.finish_later()?;
+                }
+                let tokens = loaded?;
+                start_refreshing(Setup::open(options)?, tokens, vault)
+            })
+            .await
         })
         .await
     }

@@ -10,6 +10,7 @@ use crate::options::Setup;
 use crate::records::{ClientEvent, ConnectionState, DeliveryStatus, OutgoingMessage, QueueChange};
 use crate::runtime::Cancellation;
 use crate::samples::{ALICE, BOB, chat, store_with, text};
+use crate::sign_outs::SignOuts;
 use crate::tokens::{ProvidedTokens, TokenProvider, TokenStorage, TokenVault};
 
 struct NoBackend;
@@ -46,7 +47,9 @@ fn start() -> SkeinClient {
     let store = store_with((1..=3).map(|seq| text(chat(), seq, BOB)));
     let user = store.user().unwrap();
     let vault = Arc::new(TokenVault::new(Some(Arc::new(ClearedLast(store.clone())))));
-    let setup = Setup { server: String::new(), session: Default::default(), store, keeps_early_events: true };
+    let sign_outs = SignOuts::new("never-written", "", Default::default());
+    let setup =
+        Setup { server: String::new(), session: Default::default(), store, sign_outs, keeps_early_events: true };
     let tokens = Arc::new(ProvidedTokens::new(Arc::new(NoBackend)));
     SkeinClient::on(Device::start(setup, user, tokens, vault).unwrap())
 }

@@ -24,6 +24,7 @@ use crate::live::{EventQueues, Subscriptions, Transient};
 use crate::options::Setup;
 use crate::records::ConnectionState;
 use crate::runtime::{run, run_blocking, spawn};
+use crate::sign_outs::AfterSignOuts;
 use crate::tokens::TokenVault;
 use crate::view::View;
 
@@ -37,6 +38,7 @@ pub(crate) struct Device {
     /// `None` before the first connection with a token provider.
     pub user: Mutex<Option<User>>,
     pub vault: Arc<TokenVault>,
+    pub tokens: Arc<AfterSignOuts>,
     pub state: watch::Sender<ConnectionState>,
     pub transient: Mutex<Transient>,
     pub subscriptions: Subscriptions,
@@ -58,13 +60,15 @@ impl Device {
         vault: Arc<TokenVault>,
     ) -> Result<Arc<Device>, SkeinError> {
         let name = setup.session.device.clone();
-        let (client, updates) = Client::start(&setup.server, setup.session, tokens, setup.store);
+        let tokens = Arc::new(AfterSignOuts::new(setup.sign_outs, tokens));
+        let (client, updates) = Client::start(&setup.server, setup.session, tokens.clone(), setup.store);
         let device = Arc::new(Device {
             calls: client.open_calls(),
             client: Mutex::new(Some(client)),
             name,
             user: Mutex::new(user),
             vault,
+            tokens,
             state: watch::Sender::new(ConnectionState::Connecting),
             transient: Mutex::default(),
             subscriptions: Subscriptions::default(),
