@@ -13,6 +13,7 @@ export * as proto from "./generated/client_pb.js";
 export { fromHex, toHex, uuid7 } from "./ids.js";
 export { type ListOptions, type ListedGateway, listGateways } from "./ipconf.js";
 export type { Operation, Reply, Request } from "./operations.js";
+export { type Blanked, blankMetadata } from "./boxes.js";
 export type { CancelSignal } from "./platform/cancel.js";
 export type { HttpRequest, HttpResponse, PlatformOptions, Socket, SocketListener } from "./platform/platform.js";
 export { Kind, isImported, isMessage, targetOf, textOf, threadOf } from "./records.js";

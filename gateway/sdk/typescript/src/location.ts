@@ -1,14 +1,19 @@
-// Removes from a picture the metadata that says where it was taken, as `location.rs` of the Rust library does.
+// Removes from a picture or a video the metadata that says where it was taken, as the Rust library does.
 //
-// Invariants: the picture keeps its size, its image and its other Exif fields, such as the orientation. A picture is
-// recognized by its first bytes. Any other file is left as it is, even if it embeds a picture.
+// Invariants: a picture keeps its size, its image and its other Exif fields, such as the orientation. Pictures and videos
+// are recognized by their content. Any other file is left as it is, even if it embeds one of them.
+
+import { blankMetadata } from "./boxes.js";
+import { type Content, readBytes, readTag, toBytes } from "./content.js";
 
 /** The number of bytes by which a picture is recognized. */
-export const SIGNATURE_BYTES = 12;
+const SIGNATURE_BYTES = 12;
 
 /** JPEG, PNG, TIFF and most raw photos, GIF, JPEG XL, WebP, and the brands of HEIF, AVIF and Canon's raw photos. */
 const PICTURE =
   /^(\xff\xd8\xff|\x89PNG|II\*\0|MM\0\*|GIF8|\0{3}\fJXL |RIFF.{4}WEBP|.{4}ftyp(hei[cxms]|hevc|m[is]f1|avi[fs]|crx ))/s;
+/** Music and audio books, whose cover can be a video track. */
+const AUDIO = /^.{4}ftypM4[ABP]/s;
 /** The PNG chunks that hold metadata in an encoded form. */
 // eslint-disable-next-line no-control-regex -- The byte 1 marks compressed text.
 const ENCODED_CHUNK = /^(tEXt|zTXt|iTXt)(Raw profile|XML:com.adobe.xmp\0\x01|exif:GPS)/;
@@ -25,8 +30,12 @@ const ENTRIES_MAX = 512;
 const VALUE_BYTES_MAX = 1024;
 const SPACE = 0x20;
 
-export function isPicture(start: Uint8Array): boolean {
-  return PICTURE.test(textAt(start, 0, SIGNATURE_BYTES));
+export async function removeLocation(file: Content): Promise<Content> {
+  const signature = readTag(await readBytes(file, 0, SIGNATURE_BYTES));
+  if (PICTURE.test(signature)) return withoutLocation(await readBytes(file));
+  if (AUDIO.test(signature)) return file;
+  const blanked = await blankMetadata(file);
+  return blanked.hasVideoTrack ? blanked.file : file;
 }
 
 /** Returns a copy of the picture without its location. */
@@ -38,7 +47,7 @@ export function withoutLocation(picture: Uint8Array): Uint8Array<ArrayBuffer> {
   for (const at of findAll(picture, "8BIM\x04\x04\0\0")) blankIptc(copy.subarray(at + 12));
   // A motion photo ends with a video, whose atom has a 16-bit length and a language before the coordinates.
   for (const at of findAll(picture, "\xa9xyz\0")) blankCoordinates(copy.subarray(at + 8));
-  if (textAt(picture, 0, 4) === "\x89PNG") repairPng(picture, copy);
+  if (readTag(picture, 0, 4) === "\x89PNG") repairPng(picture, copy);
   return copy;
 }
 
@@ -78,7 +87,7 @@ function blankIptc(fields: Uint8Array): void {
 }
 
 function blankCoordinates(rest: Uint8Array): void {
-  const coordinates = /^[\d+./-]*/.exec(textAt(rest, 0, VALUE_BYTES_MAX))?.[0] ?? "";
+  const coordinates = /^[\d+./-]*/.exec(readTag(rest, 0, VALUE_BYTES_MAX))?.[0] ?? "";
   rest.set(toBytes(coordinates.replace(/\d/g, "0")));
 }
 
@@ -87,7 +96,7 @@ function repairPng(original: Uint8Array, blanked: Uint8Array): void {
   const view = new DataView(blanked.buffer);
   for (let at = 8, end; (end = at + 8 + numberAt(original, at, 4)) + 4 <= original.length; at = end + 4) {
     const [before, body] = [original.subarray(at + 4, end), blanked.subarray(at + 4, end)];
-    if (ENCODED_CHUNK.test(textAt(body, 0, 32))) body.fill(0).set(toBytes("voId"));
+    if (ENCODED_CHUNK.test(readTag(body, 0, 32))) body.fill(0).set(toBytes("voId"));
     if (body.some((byte, index) => byte !== before[index])) view.setUint32(end, crc32(body));
   }
 }
@@ -114,7 +123,3 @@ function numberAt(bytes: Uint8Array, at: number, length: number, isLittleEndian 
   const digits = at + length <= bytes.length ? [...bytes.subarray(at, at + length)] : [];
   return (isLittleEndian ? digits.reverse() : digits).reduce((sum, byte) => sum * 256 + byte, 0);
 }
-
-const textAt = (bytes: Uint8Array, at: number, length: number) =>
-  String.fromCharCode(...bytes.subarray(at, at + length));
-const toBytes = (text: string) => Array.from(text, (letter) => letter.charCodeAt(0));

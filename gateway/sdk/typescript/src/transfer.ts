@@ -2,9 +2,10 @@
 
 import { sha256 } from "@noble/hashes/sha2.js";
 import { checkBytes, checkOptional, checkType, isSet, toUint64, wrongArgument } from "./arguments.js";
+import { type Content, readBytes, sizeOf } from "./content.js";
 import { SkeinError, fromRefusal, toSkeinError } from "./error.js";
 import type * as proto from "./generated/client_pb.js";
-import { SIGNATURE_BYTES, isPicture, withoutLocation } from "./location.js";
+import { removeLocation } from "./location.js";
 import type { Operation, Reply, Request } from "./operations.js";
 import { type CancelSignal, throwIfAborted } from "./platform/cancel.js";
 import { isSuccess, request } from "./platform/http.js";
@@ -33,11 +34,9 @@ export interface UploadOptions extends DownloadOptions {
   name?: string | undefined;
   /** The MIME type. Default: that of a `Blob`. */
   type?: string | undefined;
-  /** Whether a photo keeps the metadata that says where it was taken. Default: false. */
+  /** Whether a photo or video keeps the metadata that says where it was taken. Default: false. */
   keepLocation?: boolean | undefined;
 }
-
-export type Content = Blob | Uint8Array<ArrayBuffer>;
 
 type Options = Omit<UploadOptions, "signal"> & { signal?: CancelSignal | undefined };
 
@@ -95,7 +94,7 @@ export class Transfers {
     if (!conversation || !(await retrying(signal, () => this.cipher.encrypts(conversation)))) {
       return this.#transfer(file, about, options, upload);
     }
-    const plain = await bytesOf(file);
+    const plain = await readBytes(file);
     const [secret, sealed] = await this.cipher.encrypt(upload.requestId, plain);
     // The ciphertext is a little longer.
     const onProgress = ({ loaded }: TransferProgress) =>
@@ -179,7 +178,6 @@ export function isBlob(value: unknown): value is Blob {
   return typeof (value as Partial<Blob> | undefined)?.arrayBuffer === "function" && "size" in (value as Blob);
 }
 
-export const sizeOf = (file: Content): number => (file instanceof Uint8Array ? file.length : file.size);
 export const nameOf = (file: Content): string => ("name" in file ? String(file.name) : "");
 export const typeOf = (file: Content): string => (file instanceof Uint8Array ? "" : file.type);
 
@@ -193,20 +191,12 @@ function checkOptions(options: Options): void {
   }
 }
 
-async function bytesOf(file: Content): Promise<Uint8Array> {
-  return file instanceof Uint8Array ? file : new Uint8Array(await file.arrayBuffer());
-}
-
-async function removeLocation(file: Content): Promise<Content> {
-  return isPicture(await bytesOf(file.slice(0, SIGNATURE_BYTES))) ? withoutLocation(await bytesOf(file)) : file;
-}
-
 async function hash(file: Content, signal: CancelSignal | undefined): Promise<Uint8Array> {
   const state = sha256.create();
   for (let offset = 0; offset < sizeOf(file); offset += HASH_STEP_BYTES) {
     if (offset > 0 && file instanceof Uint8Array) await sleep(0);
     throwIfAborted(signal);
-    state.update(await bytesOf(file.slice(offset, offset + HASH_STEP_BYTES)));
+    state.update(await readBytes(file, offset, offset + HASH_STEP_BYTES));
   }
   return state.digest();
 }

@@ -1,9 +1,10 @@
-// The removal of a photo's location.
+// The removal of the location of a photo or a video.
 
 import assert from "node:assert/strict";
+import { readFile } from "node:fs/promises";
 import { after, test } from "node:test";
 import { crc32 } from "node:zlib";
-import { withoutLocation } from "#internal/location.js";
+import { removeLocation, withoutLocation } from "#internal/location.js";
 import { TestNode } from "./support/node.js";
 
 const node = await TestNode.create();
@@ -39,6 +40,19 @@ test("only the fields that name a place are blanked, and a PNG stays valid", () 
     for (let cut = 0; cut < original.length; cut++) {
       assert.equal(withoutLocation(bytes(original.slice(0, cut))).length, cut);
     }
+  }
+});
+
+test("a video loses its location and keeps its pictures, and a file of sound keeps its tags", async () => {
+  const video = await readFile(new URL("../../../../tools/web/tests/samples/located.mov", import.meta.url));
+  const text = video.toString("latin1");
+  for (const file of [video, new Blob([video])]) {
+    const sent = Buffer.from(await new Blob([await removeLocation(file)]).arrayBuffer());
+    assert.deepEqual([video.includes("12.3456"), sent.includes("12.3456")], [true, false]);
+    assert.deepEqual([sent.length, sent.subarray(4722)], [video.length, video.subarray(4722)]);
+  }
+  for (const sound of [bytes(text.replaceAll("vide", "soun")), bytes(text.replace("ftypqt  ", "ftypM4B "))]) {
+    assert.equal(await removeLocation(sound), sound);
   }
 });
 

@@ -34,7 +34,7 @@ pub enum Command {
         /// MIME type [default: guessed from the file name]
         #[arg(long = "type", value_name = "TYPE")]
         mime: Option<String>,
-        /// Keep the metadata that says where a photo was taken
+        /// Keep the metadata that says where a photo or video was taken
         #[arg(long)]
         keep_location: bool,
     },

@@ -74,7 +74,7 @@ pub struct Args {
     /// Upload and attach this file; may be repeated
     #[arg(long, value_name = "FILE", conflicts_with = "id")]
     file: Vec<PathBuf>,
-    /// Keep the metadata that says where a photo was taken
+    /// Keep the metadata that says where a photo or video was taken
     #[arg(long, requires = "file")]
     keep_location: bool,
     /// Attach this earlier upload (`skein media put`); may be repeated

@@ -20,7 +20,7 @@ pub struct OutgoingFile {
     /// The length of a voice message or a video.
     #[uniffi(default = None)]
     pub duration_ms: Option<i64>,
-    /// Whether a photo keeps the metadata that says where it was taken.
+    /// Whether a photo or video keeps the metadata that says where it was taken.
     #[uniffi(default = false)]
     pub keep_location: bool,
 }

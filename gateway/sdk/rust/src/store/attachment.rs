@@ -36,7 +36,7 @@ pub struct NewFile {
     pub thumbnail: Option<NewThumbnail>,
     /// The length of a voice message or a video, for the message's [description](super::described_files).
     pub duration: Option<Duration>,
-    /// Whether a photo keeps the metadata that says where it was taken. The default is to remove it.
+    /// Whether a photo or video keeps the metadata that says where it was taken. The default is to remove it.
     pub keep_location: bool,
 }
 

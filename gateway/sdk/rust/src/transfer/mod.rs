@@ -16,6 +16,7 @@ use crate::{Error, Refusal, Tls, tls};
 mod download;
 pub(crate) mod source;
 mod upload;
+mod video;
 
 pub use download::DownloadError;
 pub use source::open_for_upload;

@@ -2,12 +2,13 @@
 
 import type { MessageInitShape } from "@bufbuild/protobuf";
 import { checkConversation, checkOptional, checkType, isSet, toMessage, wrongArgument } from "../arguments.js";
+import { type Content, sizeOf } from "../content.js";
 import { SkeinError } from "../error.js";
 import * as proto from "../generated/client_pb.js";
 import { encodeUtf8 } from "../platform/utf8.js";
 import { Kind } from "../records.js";
 import type { PendingEdit, PendingFile } from "../replica/pending.js";
-import { type Content, isBlob, nameOf, sizeOf, typeOf } from "../transfer.js";
+import { isBlob, nameOf, typeOf } from "../transfer.js";
 
 /** A text, or a message of any kind. A string as `content` is encoded as UTF-8. */
 export type NewMessage =
@@ -29,7 +30,7 @@ export interface NewFile {
   type?: string | undefined;
   /** Whether to send the message without this file if it is refused, as for a thumbnail. Default: false. */
   optional?: boolean | undefined;
-  /** Whether a photo keeps the metadata that says where it was taken. Default: false. */
+  /** Whether a photo or video keeps the metadata that says where it was taken. Default: false. */
   keepLocation?: boolean | undefined;
 }
 

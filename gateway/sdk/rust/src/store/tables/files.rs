@@ -19,7 +19,7 @@ use super::{QueueId, Store, StoreError, Tables};
 use crate::store::NewFile;
 use crate::store::description::write_description;
 use crate::store::file_directory::{DirectoryLock, FileCopy};
-use crate::transfer::source::read_start;
+use crate::transfer::source::open_for_copy;
 use crate::{Outgoing, Refusal};
 
 /// Maximum total size of the files in the send queue, including those of refused messages.
@@ -73,11 +73,11 @@ impl Store {
         let mut staged = Vec::new();
         for NewFile { path, content_type, name, thumbnail, duration, keep_location } in files {
             let cannot_copy = |error: io::Error| StoreError::of_file(&path, &error);
-            let mut source = File::open(&path).map_err(cannot_copy)?;
+            let source = File::open(&path).map_err(cannot_copy)?;
             subtract_from_room(room, source.metadata().map_err(cannot_copy)?.len())?;
-            let start = read_start(&mut source, keep_location).map_err(cannot_copy)?;
+            let source = open_for_copy(source, keep_location).map_err(cannot_copy)?;
             // A pipe, or a file that is still growing, is longer than it says.
-            let copy = self.open.files.copy(start.as_slice().chain(source).take(room + 1)).map_err(cannot_copy)?;
+            let copy = self.open.files.copy(source.take(room + 1)).map_err(cannot_copy)?;
             room = subtract_from_room(room, copy.size)?;
             staged.push(StagedFile { copy, name, content_type, duration, is_thumbnail: false });
             if let Some(thumbnail) = thumbnail {
