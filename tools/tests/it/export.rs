@@ -215,6 +215,7 @@ fn an_export_reflects_trims_recalls_and_erasures_before_compaction_and_round_tri
     assert!(["another", "a third", "message 39"].iter().all(|kept| text.contains(kept)));
     let removed = json_lines(&lines).iter().filter(|line| line["record"]["removed"] == true).count();
     assert!(removed >= 3, "what was recalled, and bob's: {removed}");
+    assert!(json_lines(&lines).iter().any(|line| line["erased"]["asked_ms"].is_u64()), "the erasure is not listed");
 
     first.run(&["log", "compact", "--data-dir", &data, "--timeout", "60s"]).done();
     assert_eq!(first.export("compacted.jsonl"), lines, "files have followed, lines say the same");

@@ -481,13 +481,13 @@ fn json_lines(text: &str) -> Vec<Value> {
 /// Compares the node's export with `expected` line by line, ignoring each account's `person` field and the checksum
 /// that covers it. That field holds log positions, which an import resets, and the stage of a deletion, which advances
 /// with time. `assert_recorded_responses` checks its content instead. Exports of releases before 0.5.0 have no lines
-/// for files.
+/// for files, and no fixture's export lists erased users.
 pub fn assert_exports(env: &TestNode, expected: &Path) {
     let expected = std::fs::read_to_string(expected).unwrap();
     let has_files = expected.contains(r#"{"file":"#);
     let comparable = |text: String| {
         let mut lines = json_lines(&text);
-        lines.retain(|line| has_files || line.get("file").is_none());
+        lines.retain(|line| (has_files || line.get("file").is_none()) && line.get("erased").is_none());
         for (kind, field) in [("account", "person"), ("end", "blake3"), ("end", "lines")] {
             let objects = lines.iter_mut().filter_map(|line| line.get_mut(kind)?.as_object_mut());
             objects.for_each(|object| drop(object.remove(field)));

@@ -277,12 +277,17 @@ fn collect_erasures(args: &Args) -> anyhow::Result<fill::Erased> {
     let mut erased = fill::Erased::new();
     for path in args.erasures.iter().chain(Some(&args.path).filter(|path| path.is_dir())) {
         let store = Store::at(path);
-        for (user, asked) in KnownErasures::of(&store, &Catalog::load(&store)?)?.by_user() {
-            let last = erased.entry(user).or_default();
-            *last = asked.max(*last);
-        }
+        add_erasures(&mut erased, &KnownErasures::of(&store, &Catalog::load(&store)?)?.by_user());
     }
     Ok(erased)
+}
+
+/// Keeps each user's latest erasure.
+fn add_erasures(erased: &mut fill::Erased, more: &fill::Erased) {
+    for (&user, &asked) in more {
+        let last = erased.entry(user).or_default();
+        *last = asked.max(*last);
+    }
 }
 
 /// A verified export.
@@ -322,7 +327,10 @@ fn create_data_dir(
     let planted = founding::found(&disk, &new, |content| -> anyhow::Result<()> {
         input.rewind()?;
         let threads = fill::records(progress_reader(input, &progress), verified, erased, &mut files, content)?;
-        erased.iter().for_each(|(user, asked)| content.note_erased(*user, *asked));
+        // The export already lacks what its own erasures cover, so they only need to be remembered.
+        let mut remembered = verified.erased.clone();
+        add_erasures(&mut remembered, erased);
+        remembered.into_iter().for_each(|(user, asked)| content.note_erased(user, asked));
         fill::rows(input, verified, erased, threads, &files, content)
     })?;
     if let Some(bytes) = bytes {

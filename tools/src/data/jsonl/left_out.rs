@@ -27,7 +27,6 @@ pub fn warn_about_left_out(sets: &[Arc<SegmentSet>]) -> anyhow::Result<()> {
         ("bots' webhooks", bots.len(), format!("their owners must set them again; bot ids: {}", bots.join(", "))),
         ("files that only reports keep", count_reported_files(sets)?, "resolve those reports first".to_owned()),
         ("audit log entries", count_audit_entries(sets)?, "save them with `skein audit`".to_owned()),
-        ("the list of erased users", count_erased(sets)?, "erase them again after any later import".to_owned()),
         ("sessions", count_sessions(sets)?, "users must sign in again".to_owned()),
         ("push tokens", count_push_tokens(sets)?, "devices must register again".to_owned()),
     ];
@@ -64,11 +63,6 @@ fn count_audit_entries(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {
         }
         _ => 0,
     })
-}
-
-fn count_erased(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {
-    // Every shard records every erasure.
-    sets.first().map_or(Ok(0), |set| Ok(sequencer::restore::erasure::erasures_recorded_in_segments(set)?.len()))
 }
 
 fn count_sessions(sets: &[Arc<SegmentSet>]) -> anyhow::Result<usize> {

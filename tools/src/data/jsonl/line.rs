@@ -10,6 +10,7 @@ use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::Conversation;
+use super::erased::ErasedLine;
 use super::file::FileLine;
 use super::keys::KeyItemLine;
 use super::member::Member;
@@ -35,6 +36,8 @@ pub enum Line {
     Relation(Relation),
     /// A user's report.
     Report(ReportLine),
+    /// A user who was erased.
+    Erased(ErasedLine),
     /// A conversation; its members follow.
     Conversation(Conversation),
     /// A member of the preceding conversation.
@@ -122,6 +125,7 @@ impl End {
             Line::Record(_) => self.records += 1,
             Line::Export(_) | Line::Name(_) | Line::Relation(_) | Line::Trimmed(_) | Line::File(_) | Line::End(_) => {}
             Line::Changed(_) | Line::Reactor(_) | Line::Ban(_) | Line::Paged(_) | Line::Key(_) | Line::Report(_) => {}
+            Line::Erased(_) => {}
         }
     }
 }

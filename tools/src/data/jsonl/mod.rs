@@ -1,7 +1,7 @@
 //! The JSON lines export format for conversations and accounts, which is independent of the source cluster.
 //!
 //! [`line`](mod@line) defines the kinds of line. One module per kind converts it to and from state rows or records:
-//! [`account`], [`conversation`] with `settings`, `member`, `ban`, `keys`, [`changes`], [`report`], [`record`] and [`file`](mod@file). [`value`] encodes
+//! [`account`], [`conversation`] with `settings`, `member`, `ban`, `keys`, [`changes`], [`report`], [`erased`], [`record`] and [`file`](mod@file). [`value`] encodes
 //! ids and bytes. [`write`](fn@write) generates the lines from sealed shards, [`read`] parses them one by one, and [`verify`]
 //! checks that they are consistent. See `docs/format.md`.
 //!
@@ -12,6 +12,7 @@ pub mod account;
 mod ban;
 pub mod changes;
 pub mod conversation;
+pub mod erased;
 mod expired;
 pub mod file;
 mod inventory;

@@ -22,6 +22,7 @@ use super::account::{Account, Name, Relation};
 use super::ban::BanLine;
 use super::changes::{ChangedLine, ReactorLine};
 use super::conversation::{Conversation, Keep};
+use super::erased::ErasedLine;
 use super::file::FileLine;
 use super::inventory::Inventory;
 use super::keys::KeyItemLine;
@@ -62,6 +63,8 @@ pub struct VerifiedExportSummary {
     pub accounts: HashSet<u64>,
     /// The uploaded files, by id.
     pub files: Vec<FileLine>,
+    /// The time of each erased user's latest erasure.
+    pub erased: BTreeMap<UserId, TimeMs>,
     /// The things that an import may have to leave out.
     pub inventory: Inventory,
 }
@@ -96,6 +99,7 @@ enum ExportSection {
     Names,
     Relations,
     Reports,
+    Erased,
     Conversations,
     Records,
     Files,
@@ -153,6 +157,7 @@ struct Verifier {
     time_ms: u64,
     last_record: u64,
     files: Vec<FileLine>,
+    erased: BTreeMap<UserId, TimeMs>,
 }
 
 type CheckResult = Result<(), String>;
@@ -180,6 +185,7 @@ impl Verifier {
             Line::Name(_) => ExportSection::Names,
             Line::Relation(_) => ExportSection::Relations,
             Line::Report(_) => ExportSection::Reports,
+            Line::Erased(_) => ExportSection::Erased,
             Line::Conversation(_)
             | Line::Member(_)
             | Line::Changed(_)
@@ -215,6 +221,7 @@ impl Verifier {
             Line::Name(name) => self.verify_name(name),
             Line::Relation(relation) => self.verify_relation(relation),
             Line::Report(line) => line.clone().report().map(|_| self.update_latest_time(line.filed_ms)),
+            Line::Erased(erased) => self.verify_erased(erased),
             Line::Conversation(conversation) => self.verify_conversation(conversation),
             Line::Member(member) => self.verify_member(member),
             Line::Ban(ban) => self.verify_ban(ban),
@@ -227,6 +234,14 @@ impl Verifier {
             Line::File(file) => self.verify_file(file),
             Line::End(_) => Ok(()),
         }
+    }
+
+    fn verify_erased(&mut self, line: &ErasedLine) -> CheckResult {
+        let user = UserId(line.user.0);
+        let follows = self.erased.last_key_value().is_none_or(|(last, _)| *last < user);
+        check_condition(follows, || format!("erased user {user} is out of order"))?;
+        self.erased.insert(user, TimeMs(line.asked_ms));
+        Ok(())
     }
 
     fn verify_file(&mut self, file: &FileLine) -> CheckResult {
@@ -618,6 +633,7 @@ impl Verifier {
             has_foreign_hashes: self.has_foreign_hashes,
             accounts: self.accounts,
             files: self.files,
+            erased: self.erased,
             inventory: self.inventory,
         })
     }

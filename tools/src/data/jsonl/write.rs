@@ -1,7 +1,7 @@
 //! Generates the lines of an export from the segment files of a snapshot.
 //!
 //! ```text
-//! export | accounts by id | names | relations | reports | conversations by id, each with its members by id and what became of its messages | records | files | end
+//! export | accounts by id | names | relations | reports | erased users | conversations by id, each with its members by id and what became of its messages | records | files | end
 //! ```
 //!
 //! Invariants: each section of the export takes one pass over the sorted rows or records of all shards, so memory use
@@ -81,6 +81,7 @@ pub fn write(
     writer.write_relations()?;
     if complete {
         writer.write_reports()?;
+        super::erased::collect(sets)?.into_iter().try_for_each(|line| writer.write_line(&Line::Erased(line)))?;
     }
     writer.write_conversations()?;
     writer.write_records()?;

@@ -160,6 +160,7 @@ fn warn_about_left_out(verified: &VerifiedExportSummary, plan: &RemainingImport,
     warn("system logs", inventory.system_logs, "users do not see their earlier notifications");
     warn("identities for encryption", inventory.identities, "their users must set encryption up again");
     warn("service keys", inventory.service_keys, "create them again");
+    warn("the list of erased users", verified.erased.len(), "a later import can add their messages");
     warn("the numbers of reports", inventory.reports, "each report gets the next free number");
     warn(
         "the passwords and settings of existing accounts",
