@@ -23,6 +23,7 @@ use crate::edge::session::{ConnectionGuard, Gateway};
 use crate::wire::frame;
 use crate::wire::operation::Operation;
 
+mod recovery_mode;
 mod slow_catch_up;
 mod timeouts;
 mod unknown_operation;
