@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use logstore::id::{ConnectionId, ConversationId, LogIndex, SeqId, ShardId, UserId};
-use sequencer::state::StateView;
+use sequencer::state::{LogPosition, StateView};
 use sequencer::{CursorMoved, TailBatch, TailStep};
 use tokio::sync::oneshot;
 
@@ -115,7 +115,7 @@ impl Tails {
     /// have either received everything or been told to resubscribe.
     pub async fn resume(&self, resume: &Resume, shard: ShardId, after: LogIndex) -> LogIndex {
         let Some(tail) = self.shard_tail(shard) else { return LogIndex(0) };
-        tail.resume_or_reset(resume, after, &self.sinks).await
+        tail.resume_or_reset(resume, LogPosition::at(after), &self.sinks).await
     }
 }
 
@@ -123,7 +123,7 @@ impl ShardTail {
     pub(super) async fn resume_or_reset(
         &self,
         resume: &Resume,
-        after: LogIndex,
+        after: LogPosition,
         sinks: &GatewayDeliverySinks,
     ) -> LogIndex {
         self.resume(resume, after, sinks).await.unwrap_or_else(|MissedEntries(floor)| {
@@ -135,11 +135,15 @@ impl ShardTail {
     async fn resume(
         &self,
         resume: &Resume,
-        after: LogIndex,
+        position: LogPosition,
         sinks: &GatewayDeliverySinks,
     ) -> Result<LogIndex, MissedEntries> {
-        let missed = || MissedEntries(self.shard.applied());
+        let (after, missed) = (position.index, || MissedEntries(self.shard.applied()));
         self.wait_for_replica(after, RESUME_WAIT).await.map_err(|_| missed())?;
+        // After a start from an old disk, the log may have other entries up to that index.
+        if !self.shard.read(|state, _| state.own_row().terms.contains(position, state.applied())) {
+            return Err(missed());
+        }
         let hub = self.rebuild_subscriptions_at_index(resume, after).await.ok_or_else(missed)?;
         let (done, joined) = oneshot::channel();
         let mut joining =

@@ -93,6 +93,11 @@ impl ShardSource {
         self.tail.last_dispatched()
     }
 
+    /// The position of an applied entry.
+    pub fn position_of(&self, index: LogIndex) -> LogPosition {
+        LogPosition { index, term: self.tail.shard.read(|state, _| state.own_row().terms.term_at(index)) }
+    }
+
     /// Like [`Tails::announce`]. The gateway id in `subscription` is ignored.
     pub async fn subscribe(&self, subscription: Subscription) -> Result<Attachment, RequestError> {
         self.group.tails.announce_at(&self.tail, Subscription { gateway: self.id, ..subscription }).await
@@ -122,7 +127,7 @@ impl ShardSource {
 
     /// Like [`Tails::resume`], for connections that were subscribed at another source.
     pub async fn resume(&self, connections: &[(ConnectionId, UserId)], after: LogIndex) -> LogIndex {
-        self.resume_prepared(&ShardSource::prepare_resume(&[self], connections).await, after).await
+        self.resume_prepared(&ShardSource::prepare_resume(&[self], connections).await, LogPosition::at(after)).await
     }
 
     /// The part of [`ShardSource::resume`] that several sources share.
@@ -134,7 +139,7 @@ impl ShardSource {
 
     /// The rest of [`ShardSource::resume`], for one of the sources that `resume` was prepared for.
     #[doc(hidden)]
-    pub async fn resume_prepared(&self, resume: &Resume, after: LogIndex) -> LogIndex {
+    pub async fn resume_prepared(&self, resume: &Resume, after: LogPosition) -> LogIndex {
         self.tail.resume_or_reset(&resume.at(self.id), after, &self.group.tails.sinks).await
     }
 

@@ -13,7 +13,7 @@ use fanout::RequestError;
 use fanout::service::{CheckedRequest, Done, Outgoing, SendOutcome};
 use fanout::tail::{Device, GatewayId, Listener, Subscription};
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, ConversationId, HistoryId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, ConversationId, HistoryId, ShardId, UserId};
 use sequencer::state::{LogPosition, TermId};
 use sequencer::{ProposalError, Shard, ShardTable};
 
@@ -30,9 +30,6 @@ pub type Answer = Result<Bytes, RequestError>;
 pub(crate) fn unknown_operation(number: impl std::fmt::Display) -> RequestError {
     RequestError::new(fanout::Code::UnknownOperation, format!("unknown operation {number}"))
 }
-
-/// A log index for each of several shards, in ascending shard order.
-pub type Positions = Vec<(ShardId, LogIndex)>;
 
 /// A connection's position in each of several shards, in ascending shard order.
 pub type Cursors = Vec<(ShardId, LogPosition)>;

@@ -9,7 +9,7 @@ use fanout::tail::{Device, ShardSource, Subscription};
 use fanout::{Code, RequestError, device_limits};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, ShardId, UserId};
 use sequencer::state::{LogPosition, SYSTEM_USER, TermId};
 
 use super::caller::Caller;
@@ -102,12 +102,12 @@ pub(super) fn subscribe_where_unchanged<'a>(
     ShardSource::subscribe_where_unchanged(indexes, connection, user).into_iter().filter_map(confirm).collect()
 }
 
-/// Starts resuming connections at sources on this node, each after its log index. Calls `confirm` for each source, with
-/// the index up to which they then have everything.
+/// Starts resuming connections at sources on this node, each after its position. Calls `confirm` for each source, with
+/// the position up to which they then have everything.
 pub(super) fn resume_at(
-    sources: Vec<(SourceId, Arc<ShardSource>, LogIndex)>,
+    sources: Vec<(SourceId, Arc<ShardSource>, LogPosition)>,
     connections: Arc<[(ConnectionId, UserId)]>,
-    confirm: impl Fn(SourceId, LogIndex) + Clone + Send + 'static,
+    confirm: impl Fn(SourceId, LogPosition) + Clone + Send + 'static,
 ) {
     tokio::spawn(async move {
         let replicas: Vec<&ShardSource> = sources.iter().map(|(_, replica, _)| &**replica).collect();
@@ -116,7 +116,7 @@ pub(super) fn resume_at(
             let (resume, confirm) = (resume.clone(), confirm.clone());
             tokio::spawn(async move {
                 let upto = replica.resume_prepared(&resume, after).await;
-                confirm(id, upto);
+                confirm(id, replica.position_of(upto));
             });
         }
     });

@@ -41,8 +41,7 @@ mod source;
 mod trace_context;
 
 pub(crate) use self::core::{
-    Answer, Core, Cursors, Positions, SubscribeError, is_presence_request, merge_refusals, runs_where_device_is,
-    unknown_operation,
+    Answer, Core, Cursors, SubscribeError, is_presence_request, merge_refusals, runs_where_device_is, unknown_operation,
 };
 pub(crate) use caller::Caller;
 pub(crate) use entry_encoder::{EncodedEntry, EntryEncoder, RecordSpan};

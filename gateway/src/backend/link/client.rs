@@ -36,9 +36,7 @@ use super::{
 };
 use crate::auth::{Role, TOKEN_PROOF_BYTES};
 use crate::backend::trace_context::current_traceparent;
-use crate::backend::{
-    Answer, Caller, ConnectionHandle, Cursors, GatewayHandle, Missed, Positions, RequestId, SubscribeError,
-};
+use crate::backend::{Answer, Caller, ConnectionHandle, Cursors, GatewayHandle, Missed, RequestId, SubscribeError};
 use crate::wire::convert as wire;
 use crate::wire::operation::Operation;
 
@@ -341,14 +339,9 @@ impl CoreLink {
 
     /// Asks the core node to resume delivery to these connections, on each shard after its position. The live update
     /// stream confirms that for each shard.
-    pub(crate) fn resume(
-        &self,
-        gateway: &impl GatewayHandle,
-        connections: &[(ConnectionId, UserId)],
-        after: Positions,
-    ) {
+    pub(crate) fn resume(&self, gateway: &impl GatewayHandle, connections: &[(ConnectionId, UserId)], after: Cursors) {
         let proofs = connections.iter().map(|(connection, _)| gateway.credential(*connection)).collect();
-        let request = convert::encode_resume_request(connections, proofs, &convert::encode_positions(after));
+        let request = convert::encode_resume_request(connections, proofs, &convert::encode_cursors(after));
         self.reads.notify(question::What::Resume(request));
     }
 

@@ -49,34 +49,25 @@ pub(super) fn encode_position(shard: ShardId, index: LogIndex) -> proto::Positio
     proto::Position { shard: u32::from(shard.0), index: index.0, term: 0 }
 }
 
+/// Encodes a shard's log position with its term.
+pub(super) fn encode_cursor(shard: ShardId, LogPosition { index, term }: LogPosition) -> proto::Position {
+    proto::Position { term: term.0.into(), ..encode_position(shard, index) }
+}
+
 /// Decodes a shard's log position.
-pub(super) fn decode_position(position: proto::Position) -> DecodeResult<(ShardId, LogIndex)> {
-    Ok((decode_shard_id(position.shard)?, LogIndex(position.index)))
+pub(super) fn decode_cursor(position: proto::Position) -> DecodeResult<(ShardId, LogPosition)> {
+    let (index, term) = (LogIndex(position.index), decode_term(position.term)?);
+    Ok((decode_shard_id(position.shard)?, LogPosition { index, term }))
 }
 
-/// Encodes the log positions of several shards.
-pub(super) fn encode_positions(entries: impl IntoIterator<Item = (ShardId, LogIndex)>) -> Vec<proto::Position> {
-    entries.into_iter().map(|(shard, index)| encode_position(shard, index)).collect()
-}
-
-/// Decodes the log positions of several shards.
-pub(super) fn decode_positions(positions: Vec<proto::Position>) -> DecodeResult<Vec<(ShardId, LogIndex)>> {
-    positions.into_iter().map(decode_position).collect()
-}
-
-/// Encodes a connection's positions in several shards.
+/// Encodes the positions in several shards.
 pub(super) fn encode_cursors(cursors: Cursors) -> Vec<proto::Position> {
-    let encode =
-        |(shard, LogPosition { index, term })| proto::Position { term: term.0.into(), ..encode_position(shard, index) };
-    cursors.into_iter().map(encode).collect()
+    cursors.into_iter().map(|(shard, position)| encode_cursor(shard, position)).collect()
 }
 
-/// Decodes a connection's positions in several shards.
+/// Decodes the positions in several shards.
 pub(super) fn decode_cursors(positions: Vec<proto::Position>) -> DecodeResult<Cursors> {
-    let decode = |proto::Position { shard, index, term }| {
-        Ok((decode_shard_id(shard)?, LogPosition { index: LogIndex(index), term: decode_term(term)? }))
-    };
-    positions.into_iter().map(decode).collect()
+    positions.into_iter().map(decode_cursor).collect()
 }
 
 pub(super) fn decode_term(term: u32) -> DecodeResult<TermId> {
@@ -98,8 +89,8 @@ pub(super) fn encode_resume_request(
     }
 }
 
-/// The result of [`decode_resume_request`]: the last delivered log index of each shard, and the connections with their users.
-pub(super) type DecodedResumeRequest = (Vec<(ShardId, LogIndex)>, Vec<(ConnectionId, UserId)>);
+/// The result of [`decode_resume_request`]: the last delivered position of each shard, and the connections with their users.
+pub(super) type DecodedResumeRequest = (Cursors, Vec<(ConnectionId, UserId)>);
 
 /// Decodes a request to resume connections.
 pub(super) fn decode_resume_request(resume: proto::Resume) -> DecodeResult<DecodedResumeRequest> {
@@ -107,7 +98,7 @@ pub(super) fn decode_resume_request(resume: proto::Resume) -> DecodeResult<Decod
         return Err(MalformedMessage("invalid list of resumed connections"));
     }
     let connections = resume.connections.into_iter().map(ConnectionId).zip(resume.users.into_iter().map(UserId));
-    Ok((decode_positions(resume.positions)?, connections.collect()))
+    Ok((decode_cursors(resume.positions)?, connections.collect()))
 }
 
 /// Encodes an outgoing message.

@@ -15,7 +15,7 @@ pub(super) struct DecodedEntry {
     pub(super) index: LogIndex,
     /// The connections that must subscribe to another shard, each with that shard.
     pub(super) places: Vec<(ConnectionId, ShardId)>,
-    term: TermId,
+    pub(super) term: TermId,
     bytes: bytes::Bytes,
     spans: Vec<RecordSpan>,
     pairs: Vec<(ConnectionId, u32)>,

@@ -6,6 +6,7 @@ use std::sync::{Arc, Weak};
 
 use futures::StreamExt;
 use logstore::id::{LogIndex, ShardId};
+use sequencer::state::LogPosition;
 use tokio_util::sync::DropGuard;
 use tonic::Streaming;
 
@@ -108,7 +109,8 @@ impl CoreLink {
                 gateway.deliver_encoded(entry.shard, entry.index, entry.encoded());
                 gateway.add_places(&entry.places);
                 // The entry's receipts come in a later update, so the entry is not completely delivered yet.
-                watermark.advance(LogIndex(entry.index.0.saturating_sub(1)));
+                let index = LogIndex(entry.index.0.saturating_sub(1));
+                watermark.advance_to(LogPosition { index, term: entry.term });
             }
             Some(news::What::Reset(reset)) => {
                 let (shard, floor) = (convert::decode_shard_id(reset.shard)?, LogIndex(reset.floor));
@@ -119,8 +121,8 @@ impl CoreLink {
                 let (moved, connections) = convert::decode_receipts(receipts)?;
                 gateway.receipts(ShardId(0), moved, connections);
             }
-            Some(news::What::Passed(position)) => watermark.advance(convert::decode_position(position)?.1),
-            Some(news::What::Resumed(position)) => watermark.confirm_resume(convert::decode_position(position)?.1),
+            Some(news::What::Passed(position)) => watermark.advance_to(convert::decode_cursor(position)?.1),
+            Some(news::What::Resumed(position)) => watermark.confirm_resume(convert::decode_cursor(position)?.1),
             Some(news::What::Ailment(reason)) => *self.ailment.lock() = reason,
             Some(news::What::Leads(leads)) => *self.leads.lock() = Some(Arc::new(BucketRangeLeaders::decode(&leads)?)),
             Some(news::What::Cores(list)) => *self.cores.lock() = decode_cores(list.cores),

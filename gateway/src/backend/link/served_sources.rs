@@ -90,9 +90,10 @@ impl ServedSources {
     /// Queues the watermarks that have advanced. The entries that they cover are already in the queue.
     pub(super) fn report_watermarks(&self) {
         for source in self.state.lock().sources.values_mut() {
-            let Some(dispatched) = source.replica.as_ref().map(|replica| replica.dispatched()) else { continue };
+            let Some(replica) = &source.replica else { continue };
+            let dispatched = replica.dispatched();
             if source.passed.replace(dispatched) != Some(dispatched) {
-                let position = convert::encode_position(source.id.shard(), dispatched);
+                let position = convert::encode_cursor(source.id.shard(), replica.position_of(dispatched));
                 self.queue.push_from(source.id, news::What::Passed(position));
             }
         }

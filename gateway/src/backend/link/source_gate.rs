@@ -8,6 +8,7 @@
 
 use logstore::id::{LogIndex, ShardId};
 use parking_lot::Mutex;
+use sequencer::state::LogPosition;
 
 use super::watermarks::Watermark;
 use crate::backend::PerShard;
@@ -48,10 +49,10 @@ impl SourceGate {
     }
 
     /// Makes `source` the current source of its shard. Returns the watermark at which the previous source was stopped.
-    pub(crate) fn switch(&self, source: SourceId) -> Option<LogIndex> {
+    pub(crate) fn switch(&self, source: SourceId) -> Option<LogPosition> {
         let mut gate = self.0[source.shard()].lock();
         gate.source = Some(source);
-        gate.watermark.delivered()
+        gate.watermark.position()
     }
 
     /// The log index up to which a shard's entries have been delivered, if that is known.
@@ -77,7 +78,7 @@ mod tests {
         assert!(!deliver(&gate, old, 4), "a source that was only opened delivers nothing");
         assert_eq!(gate.switch(old), None);
         assert!(deliver(&gate, old, 5));
-        assert_eq!(gate.switch(new), Some(LogIndex(5)));
+        assert_eq!(gate.switch(new), Some(LogPosition::at(LogIndex(5))));
         assert!(!deliver(&gate, old, 9));
         assert_eq!(gate.delivered(SHARD), Some(LogIndex(5)));
         assert!(deliver(&gate, new, 6));

@@ -20,7 +20,7 @@ use super::server::refusal_response;
 use super::source_gate::SourceId;
 use crate::backend::in_process::{resume_at, subscribe_where_unchanged};
 use crate::backend::local::LocalCore;
-use crate::backend::{Cursors, Missed, Positions, SubscribeError};
+use crate::backend::{Cursors, Missed, SubscribeError};
 
 /// The retry delay that is suggested when a shard has no source on this link.
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -64,11 +64,11 @@ impl ServedSources {
 
     /// Starts resuming connections on each shard in `positions`. The confirmation follows the replayed entries on the
     /// live stream.
-    pub(super) fn resume(&self, connections: Vec<(ConnectionId, UserId)>, positions: Positions) {
+    pub(super) fn resume(&self, connections: Vec<(ConnectionId, UserId)>, positions: Cursors) {
         let open = |(shard, after)| self.get(shard).map(|(id, replica)| (id, replica, after));
         let queue = self.queue.clone();
         resume_at(positions.into_iter().filter_map(open).collect(), connections.into(), move |id, upto| {
-            queue.push_from(id, news::What::Resumed(convert::encode_position(id.shard(), upto)));
+            queue.push_from(id, news::What::Resumed(convert::encode_cursor(id.shard(), upto)));
         });
     }
 

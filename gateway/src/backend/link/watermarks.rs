@@ -7,13 +7,15 @@
 use std::sync::Arc;
 
 use logstore::id::LogIndex;
+use sequencer::state::LogPosition;
 
 /// The state that a request to resume connections keeps alive until all its shards have confirmed it.
 pub(crate) type ResumeGuard = Arc<dyn Send + Sync>;
 
 #[derive(Default)]
 pub(crate) struct Watermark {
-    delivered: Option<LogIndex>,
+    /// It has its term if the source has told that, so that the next source can notice that it has lost the position.
+    delivered: Option<LogPosition>,
     /// The number of resume requests that the source has yet to confirm.
     unconfirmed: usize,
     /// Confirmations do not name their request, so all guards are kept until the last one.
@@ -22,16 +24,25 @@ pub(crate) struct Watermark {
 
 impl Watermark {
     pub(crate) fn at(delivered: Option<LogIndex>) -> Watermark {
-        Watermark { delivered, ..Watermark::default() }
+        Watermark { delivered: delivered.map(LogPosition::at), ..Watermark::default() }
     }
 
     /// The log index up to which the shard's entries have been delivered, if that is known.
     pub(crate) fn delivered(&self) -> Option<LogIndex> {
+        self.position().map(|position| position.index)
+    }
+
+    /// Like [`Watermark::delivered`], with the term.
+    pub(crate) fn position(&self) -> Option<LogPosition> {
         self.delivered.filter(|_| self.unconfirmed == 0)
     }
 
     pub(crate) fn advance(&mut self, index: LogIndex) {
-        self.delivered = Some(index);
+        self.advance_to(LogPosition::at(index));
+    }
+
+    pub(crate) fn advance_to(&mut self, position: LogPosition) {
+        self.delivered = Some(position);
     }
 
     /// Records a request to resume connections.
@@ -40,11 +51,11 @@ impl Watermark {
         self.guards.push(guard);
     }
 
-    /// Records that the connections of one such request have everything up to `index`.
-    pub(crate) fn confirm_resume(&mut self, index: LogIndex) {
+    /// Records that the connections of one such request have everything up to `position`.
+    pub(crate) fn confirm_resume(&mut self, position: LogPosition) {
         self.unconfirmed = self.unconfirmed.saturating_sub(1);
         if self.unconfirmed == 0 {
-            *self = Watermark::at(Some(index));
+            *self = Watermark { delivered: Some(position), ..Watermark::default() };
         }
     }
 }
@@ -59,9 +70,9 @@ mod tests {
         watermark.begin_resume(guard.clone());
         watermark.begin_resume(guard.clone());
         watermark.advance(LogIndex(9));
-        watermark.confirm_resume(LogIndex(7));
+        watermark.confirm_resume(LogPosition::at(LogIndex(7)));
         assert_eq!((watermark.delivered(), Arc::strong_count(&guard)), (None, 3));
-        watermark.confirm_resume(LogIndex(8));
+        watermark.confirm_resume(LogPosition::at(LogIndex(8)));
         assert_eq!((watermark.delivered(), Arc::strong_count(&guard)), (Some(LogIndex(8)), 1));
     }
 }

@@ -15,7 +15,7 @@ use super::live_queue::LiveQueue;
 use super::placement::is_planned_voter;
 use super::proto::news;
 use crate::backend::local::LocalCore;
-use crate::backend::{Cursors, Missed, Positions, SubscribeError};
+use crate::backend::{Cursors, Missed, SubscribeError};
 
 /// Whether this node can be a gateway's single source. With a replica count, it must store every shard, and the cluster
 /// map must let it keep them all.
@@ -56,9 +56,9 @@ impl WholeNodeLink {
         self.core.classify_failure(answer.map(Missed::from), shard, LogPosition::at(subscription.cursor)).await
     }
 
-    pub(super) async fn resume(self, connections: Vec<(ConnectionId, UserId)>, positions: Positions) {
+    pub(super) async fn resume(self, connections: Vec<(ConnectionId, UserId)>, positions: Cursors) {
         let resume = self.core.tails.take_over(self.queue.id(), &connections).await;
-        for (shard, after) in positions {
+        for (shard, LogPosition { index: after, .. }) in positions {
             let (WholeNodeLink { core, queue }, resume) = (self.clone(), resume.clone());
             tokio::spawn(async move { queue.confirm_resume(shard, core.tails.resume(&resume, shard, after).await) });
         }

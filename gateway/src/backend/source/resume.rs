@@ -8,7 +8,8 @@
 use std::sync::{Arc, Weak};
 
 use fanout::tail::Resume;
-use logstore::id::{ConnectionId, LogIndex, ShardId, UserId};
+use logstore::id::{ConnectionId, ShardId, UserId};
+use sequencer::state::LogPosition;
 
 use super::replica::{Replica, Source};
 use super::{Sources, by_link};
@@ -24,11 +25,11 @@ struct DetachClosed<G: GatewayHandle> {
 }
 
 impl<G: GatewayHandle> Sources<G> {
-    /// Resumes `connections` at each source, after the log index up to which they have everything.
+    /// Resumes `connections` at each source, after the position up to which they have everything.
     pub(super) fn resume(
         self: &Arc<Self>,
         gateway: &G,
-        at: &[(&Source, LogIndex)],
+        at: &[(&Source, LogPosition)],
         connections: &[(ConnectionId, UserId)],
     ) {
         for part in connections.chunks(Resume::TOGETHER).map(Arc::<[_]>::from) {
@@ -45,7 +46,7 @@ impl<G: GatewayHandle> Sources<G> {
         }
     }
 
-    fn resume_locally(&self, at: &[(&Source, LogIndex)], connections: Arc<[(ConnectionId, UserId)]>) {
+    fn resume_locally(&self, at: &[(&Source, LogPosition)], connections: Arc<[(ConnectionId, UserId)]>) {
         let local = at.iter().filter_map(|&(source, after)| match &source.replica {
             Replica::Local(_, replica) => Some((source.id, replica.clone(), after)),
             Replica::Remote(_) => None,

@@ -14,6 +14,7 @@ use std::time::Duration;
 use fanout::tail::{SourceHealth, SourceOpener};
 use futures::future::join_all;
 use logstore::id::{LogIndex, NodeId, ShardId};
+use sequencer::state::LogPosition;
 use tokio::time::{Instant, timeout};
 
 use super::Sources;
@@ -133,7 +134,8 @@ impl<G: GatewayHandle> Sources<G> {
             log_source_change(source.shard(), source.node);
             self.current[source.shard()].store(Some(source.clone()));
         }
-        let resuming = gateway.change_sources(&stopped_at, self.local.is_none());
+        let indexes = Vec::from_iter(stopped_at.iter().map(|(shard, after)| (*shard, after.map(|after| after.index))));
+        let resuming = gateway.change_sources(&indexes, self.local.is_none());
         let resumable = opened.iter().zip(&stopped_at).map(|(new, (_, after))| Some((&*new.source, (*after)?)));
         self.resume(&gateway, &resumable.clone().flatten().collect::<Vec<_>>(), &resuming.on_all);
         resumable
@@ -143,8 +145,8 @@ impl<G: GatewayHandle> Sources<G> {
         self.is_switching.store(false, Ordering::SeqCst);
     }
 
-    /// Lets a new source's deliveries pass. Returns the log index from which it can resume those of the old one.
-    fn open_gate(&self, new: &OpenedSource) -> Option<LogIndex> {
+    /// Lets a new source's deliveries pass. Returns the position from which it can resume those of the old one.
+    fn open_gate(&self, new: &OpenedSource) -> Option<LogPosition> {
         let stopped_at = self.gate.switch(new.source.id);
         self.gate.pass(new.source.id, |watermark| *watermark = Watermark::at(new.dispatched));
         new.dispatched.and(stopped_at)
