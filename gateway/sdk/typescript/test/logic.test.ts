@@ -8,6 +8,8 @@ import { describeUserAgent } from "#internal/platform/describe.js";
 import { decodeWithoutDecoder, encodeWithoutEncoder } from "#internal/platform/utf8.js";
 import { Batch, type Change } from "#internal/replica/batch.js";
 import { readPage } from "#internal/replica/queries.js";
+import { unverified } from "#internal/replica/tables.js";
+import { comparePage } from "#internal/session/forks.js";
 import { FILL_FAILURES_MAX, FILL_RETRIES_MAX, GAP_GRACE_MS, HELD_RECORDS_MAX, Inbox } from "#internal/session/inbox.js";
 import { backoffMs } from "#internal/timing.js";
 import { ipconfUrl, socketUrl } from "#internal/url.js";
@@ -139,7 +141,7 @@ test("after a reset, a conversation resumes where both histories part", () => {
   assert.deepEqual(released(inbox), ["history", 3, "steps"]);
 });
 
-test("a reset drops lost records and the messages they changed, and a stale tab cannot bring them back", async () => {
+test("a reset drops lost records and doubts the others, and a stale tab cannot bring them back", async () => {
   const store = new MemoryStore();
   const [before, after] = [Uint8Array.of(1), Uint8Array.of(2)];
   const apply = (history: Uint8Array, changes: Change[]) =>
@@ -153,7 +155,30 @@ test("a reset drops lost records and the messages they changed, and a stale tab 
   await apply(before, [{ type: "history", history: after, forks }]);
   await apply(before, history);
   const page = await store.transaction("readonly", (reader) => readPage(reader, toHex(conversation), 9n, 9));
-  assert.deepEqual([page.records.map(({ seqId }) => seqId), page.more], [[2n, 3n], true]);
+  assert.deepEqual([page.records.map(({ seqId }) => seqId), page.more], [[1n, 2n, 3n], false]);
+  const mark = await store.transaction("readonly", (reader) => unverified.get(reader, [toHex(conversation)]));
+  assert.equal(mark?.seqId, 3n);
+
+  // A tab that is past the fork leaves no hole.
+  await apply(after, [{ type: "record", record: record(7), isFirst: false, isEcho: false, follows: 6n }]);
+  const rest = await store.transaction("readonly", (reader) => readPage(reader, toHex(conversation), 9n, 9));
+  assert.deepEqual([rest.records.map(({ seqId }) => seqId), rest.more], [[7n], true]);
+});
+
+test("a record that was stored on top of lost ones is no fork", () => {
+  const withIds = (...ids: number[]) => ids.map((id, index) => ({ ...record(index + 1), serverMsgId: BigInt(id) }));
+  const page = withIds(1, 2, 30, 40).reverse();
+  assert.deepEqual(comparePage(withIds(1, 2, 3, 40), page, 0n), { fork: 2n, isFinal: false });
+  assert.deepEqual(comparePage(withIds(1, 2), page, 0n), { fork: 2n, isFinal: true });
+  assert.deepEqual(comparePage(withIds(5, 6), page, 9n), { fork: 0n, isFinal: false });
+});
+
+test("an ack causes no read before the server has confirmed its conversation", () => {
+  const inbox = resumedInbox();
+  inbox.acked(record(3), 0);
+  assert.equal(inbox.takeFill(GAP_GRACE_MS), undefined);
+  deliver(inbox, [2], 10n);
+  assert.deepEqual(released(inbox), [2, 3, "steps"]);
 });
 
 test("UTF-8 without the runtime's classes agrees with them", () => {

@@ -28,7 +28,8 @@ pub enum Event {
     /// of [unreadable conversations](crate::SessionSender::unreadable_conversations).
     CaughtUp,
     /// The server's log was rolled back. The client must discard every conversation that `keep` does not list. In the
-    /// listed ones, it must discard the records above the given seq_id.
+    /// listed ones, it must discard the records above the given seq_id. A session lists none. A client with a store
+    /// lists what it has kept.
     Reset {
         /// The server's new history id, which identifies a timeline of its data. From now on, the session cursor's
         /// positions refer to that timeline.

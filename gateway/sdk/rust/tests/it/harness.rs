@@ -28,13 +28,18 @@ impl Server {
     }
 
     pub async fn start_with(adjust: impl FnOnce(&mut Config)) -> Server {
-        let (dir, any) = (tempfile::tempdir().unwrap(), SocketAddr::from(([127, 0, 0, 1], 0)));
-        let mut config =
-            Config { data_dir: dir.path().join("data"), listen: any, http: any, shards: 2, ..Config::dev() };
-        config.journal.file_bytes = Size(4 << 20);
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = config_for(dir.path().join("data"));
         adjust(&mut config);
         let node = crate::placement::start_node(config).await;
         Server { address: node.client_addr().to_string(), node, dir }
+    }
+
+    /// Starts a node that has no peers, on a directory that outlasts it.
+    pub async fn start_alone(data_dir: &Path) -> Server {
+        fanout::hash_passwords_at_normal_priority();
+        let node = Node::start(config_for(data_dir.into())).await.unwrap();
+        Server { address: node.client_addr().to_string(), node, dir: tempfile::tempdir().unwrap() }
     }
 
     pub async fn stop(self) {
@@ -138,6 +143,13 @@ impl Server {
         device.wait_for_update(|update| matches!(update, Update::Event(Event::Offline { .. }))).await;
         device
     }
+}
+
+fn config_for(data_dir: PathBuf) -> Config {
+    let any = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut config = Config { data_dir, listen: any, http: any, shards: 2, ..Config::dev() };
+    config.journal.file_bytes = Size(4 << 20);
+    config
 }
 
 pub struct TestBot {

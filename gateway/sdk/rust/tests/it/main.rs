@@ -13,6 +13,7 @@ mod harness;
 mod lifecycle;
 mod names;
 mod network;
+mod old_disk;
 #[path = "../../../../tests/it/placement.rs"]
 mod placement;
 mod renewal;

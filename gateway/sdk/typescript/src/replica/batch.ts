@@ -27,8 +27,11 @@ import {
 } from "./tables.js";
 
 export type Change =
-  /** The next record of its conversation. `isEcho` means that it was built from the ack of an own message. */
-  | { type: "record"; record: proto.Record; isFirst: boolean; isEcho: boolean }
+  /**
+   * The next record of its conversation, in which the session has passed the position `follows`. `isEcho` means that it
+   * was built from the ack of an own message.
+   */
+  | { type: "record"; record: proto.Record; isFirst: boolean; isEcho: boolean; follows?: bigint }
   /** Records that follow a gap which begins at `gapFrom`, and which the server cannot read. */
   | { type: "afterGap"; conversation: Uint8Array; gapFrom: bigint; records: proto.Record[]; isJoined: boolean }
   /** A page of history that ends where the span began, read while the span ended at `spanLast`. */
@@ -116,7 +119,7 @@ export class Batch {
       case "skip":
         return (await this.#load(change.key)).skip(change.fromSeq, change.toSeq);
       case "verified":
-        return (await this.#load(change.conversation)).verify(change.upTo, change.page);
+        return (await this.#load(change.conversation)).verify(change.upTo, change.page, this.nowMs);
       case "outdated":
         return (await this.#load(change.key)).markOutdated();
       case "redacted":
@@ -136,12 +139,13 @@ export class Batch {
     }
   }
 
-  async #appendRecord({ record, isFirst, isEcho }: Change & { type: "record" }): Promise<void> {
+  async #appendRecord({ record, isFirst, isEcho, follows = 0n }: Change & { type: "record" }): Promise<void> {
     const stored = await this.#load(record.conversation);
     const lifetimeMs = stored.row?.lifetimeMs ?? 0n;
     if (isEcho && lifetimeMs > 0n) record.expiresAtMs = record.sentAtMs + lifetimeMs;
     if (!stored.row || record.membership?.joined.includes(this.user)) this.staleRows.add(stored.key);
-    await stored.append(record, isFirst, this.nowMs);
+    // Another tab's reset may have dropped records that this session will not bring again.
+    await stored.append(record, isFirst || (stored.span?.last ?? 0n) < follows, this.nowMs);
     this.effects.push(["record", record]);
     if (isMessage(record) && stored.isVisible(record, this.nowMs)) this.effects.push(["message", record]);
     await this.#reportTarget(stored, record);
@@ -223,7 +227,6 @@ export class Batch {
     this.history = toHex(history);
     if (this.history === toHex(this.#cursor.history)) return;
     this.#cursor = create(proto.CursorSchema, { history });
-    for (const table of [rows, receipts, reads]) this.transaction.delete(table.under([]));
     const shared = new Map(forks.map((fork) => [toHex(fork.conversation), fork.seqId]));
     await noteOwnWriting(this.transaction, this.user, shared);
     for (const { conversation: key } of await spans.scan(this.transaction)) {
@@ -233,9 +236,10 @@ export class Batch {
         for (const table of [records, replies]) this.transaction.delete(table.under([key]));
         spans.delete(this.transaction, [key]);
       } else {
-        await (await this.#load(key)).truncate(fork);
+        await (await this.#load(key)).rollBack(fork);
       }
     }
+    for (const table of [rows, receipts, reads]) this.transaction.delete(table.under([]));
   }
 
   async #expire(): Promise<void> {

@@ -144,18 +144,11 @@ export class StoredConversation {
     const isNamed = (record: proto.Record | undefined) => record !== undefined && isRedactedBy(record, notice);
     if (isNamed(this.row?.last)) return true;
     for (const seqId of notice.seqIds) if (isNamed(await this.getRecord(seqId))) return true;
-    for (let next = notice.user === 0n ? undefined : 0n; next !== undefined;) {
-      const range = records.between([this.key], next, SEQ_MAX);
-      const page = await records.scan(this.transaction, range, { limit: SEARCH_PAGE_RECORDS });
-      if (page.some(isNamed)) return true;
-      const last = page.at(SEARCH_PAGE_RECORDS - 1);
-      next = last && last.seqId + 1n;
-    }
-    return false;
+    return notice.user !== 0n && this.#holds(isNamed);
   }
 
   /** Makes the stored messages agree with a page that was read while they were unverified to `upTo`. */
-  async verify(upTo: bigint, page: VerifiedPage | undefined): Promise<void> {
+  async verify(upTo: bigint, page: VerifiedPage | undefined, nowMs: number): Promise<void> {
     const mark = await unverified.get(this.transaction, [this.key]);
     // An older page would undo the changes that have arrived since.
     if (mark?.seqId !== upTo || (page && page.headSeq < (this.span?.last ?? 0n))) return;
@@ -172,8 +165,10 @@ export class StoredConversation {
       const record = current.get(stored.seqId);
       if (isMessage(stored)) await this.#verifyMessage(stored, record);
       else if (stored.reacted?.counts.length || stored.reacted?.reaction) await this.#put(withoutChange(stored));
-      else if (record && hasLostText(stored, record)) await this.#update(record);
+      else if (record && (hasLostText(stored, record) || (stored.removed && record.group))) await this.#update(record);
+      current.delete(stored.seqId);
     }
+    for (const record of current.values()) await this.#bringBack(record, nowMs);
   }
 
   /** Returns a stored message, or the preview at that position. */
@@ -253,19 +248,22 @@ export class StoredConversation {
     await this.#replaceQuotes(fromSeq, toSeq, "");
   }
 
-  /** Drops the records after `fork`, which the server lost in a restore. */
-  async truncate(fork: bigint): Promise<void> {
-    if (!this.span || (this.span.last <= fork && !this.span.gapBefore)) return;
-    const last = min(this.span.last, fork);
-    // A lost edit, recall or reaction cannot be undone, so its message is dropped too and read again when needed.
-    let first = min(this.span.first, last + 1n);
-    for (const lost of await this.#scan(fork + 1n, SEQ_MAX)) {
-      const target = targetOf(lost) ?? 0n;
-      if (target <= last) first = max(first, target + 1n);
-    }
-    await this.#deleteRecords(0n, first - 1n);
+  /** Drops the records after `fork`, which the server has lost, and the row, which it sends again. */
+  async rollBack(fork: bigint): Promise<void> {
+    const { row, span } = this;
+    this.row = undefined;
+    if (!span) return;
+    const last = min(span.last, fork);
+    // The server may have lost the clearing of older records too.
+    const first = min(max(span.first, row?.visibleFrom ?? 0n), last + 1n);
     await this.#deleteRecords(last + 1n, SEQ_MAX);
     this.span = { conversation: this.key, first, last };
+    const hasLostRecords = max(span.gapBefore ?? span.last, row?.headSeq ?? 0n) > last;
+    // The keyring learns the positions of encrypted messages in the new history by opening them.
+    const isEncrypted = (row?.encryptedFrom ?? 0n) !== 0n;
+    // Hiding and erasing leave no record, so no fork shows whether they were lost.
+    const isInDoubt = hasLostRecords || isEncrypted || row?.hidden.length || (await this.#holds((one) => one.removed));
+    if (isInDoubt) this.#markUnverified(last);
   }
 
   /** Whether a record has neither expired nor been hidden or cleared by the user. */
@@ -280,6 +278,17 @@ export class StoredConversation {
     const wereCountable = ordinal !== undefined && span.ordinal && ordinal - span.ordinal === last - span.last;
     if (!wereCountable) this.#markUnverified(span.last);
     Object.assign(span, { last, ordinal });
+  }
+
+  async #holds(isWanted: (record: proto.Record) => boolean): Promise<boolean> {
+    for (let next: bigint | undefined = 0n; next !== undefined;) {
+      const range = records.between([this.key], next, SEQ_MAX);
+      const page = await records.scan(this.transaction, range, { limit: SEARCH_PAGE_RECORDS });
+      if (page.some(isWanted)) return true;
+      const last: proto.Record | undefined = page.at(SEARCH_PAGE_RECORDS - 1);
+      next = last && last.seqId + 1n;
+    }
+    return false;
   }
 
   async #findGap(span: Span): Promise<void> {
@@ -298,8 +307,17 @@ export class StoredConversation {
   async #verifyMessage(stored: proto.Record, current: proto.Record | undefined): Promise<void> {
     if (current?.removed) this.#threads.delete(stored);
     if (!current) await this.remove(stored.seqId, stored.seqId);
-    else if (!hasSameState(stored, current)) await this.#update(current);
+    // The page's quote stays, because the stored original is compared later, and may have a change that was lost.
+    else if (!hasSameState(stored, current)) await this.#update(current, { keepsQuote: true });
     if (current && (current.removed || current.changes?.edits)) await this.#updateQuotesOf(current.seqId, current);
+  }
+
+  /** Stores a message that the span lacks although the server shows it, as after it has lost that the user hid it. */
+  async #bringBack(message: proto.Record, nowMs: number): Promise<void> {
+    const isInSpan = this.span && this.span.first <= message.seqId && message.seqId <= this.span.last;
+    if (!isInSpan || !isMessage(message) || !this.isVisible(message, nowMs)) return;
+    await this.#update(message, { keepsQuote: true });
+    this.#scheduleExpiry(message);
   }
 
   async #apply(record: proto.Record, nowMs: number): Promise<void> {
@@ -336,10 +354,10 @@ export class StoredConversation {
   }
 
   /** Stores a record. The quoted message may have changed since its reply was written. */
-  async #put(record: proto.Record): Promise<void> {
+  async #put(record: proto.Record, { keepsQuote = false } = {}): Promise<void> {
     const { conversation, seqId, extras } = record;
     const quote = extras?.replyTo;
-    const original = quote?.preview ? await this.getRecord(quote.seqId) : undefined;
+    const original = quote?.preview && !keepsQuote ? await this.getRecord(quote.seqId) : undefined;
     if (quote && original) quote.preview = excerptOf(original);
     if (quote?.preview) {
       const position = create(proto.CursorMoveSchema, { conversation, seqId });
@@ -357,8 +375,8 @@ export class StoredConversation {
     this.hasWaiting = true;
   }
 
-  async #update(message: proto.Record): Promise<void> {
-    await this.#put(message);
+  async #update(message: proto.Record, options = { keepsQuote: false }): Promise<void> {
+    await this.#put(message, options);
     if (this.row?.last?.seqId === message.seqId) this.row.last = message;
     this.updated.push(message);
     this.#needsRecount = true;

@@ -82,6 +82,8 @@ export class Inbox {
   readonly #receivedSteps = new Map<number, bigint>();
   /** The rows of each slot that is catching up. */
   readonly #attachedRows = new Map<number, proto.Conversation[]>();
+  /** The conversations that this connection has reported, and whose stored records the server therefore has. */
+  readonly #confirmed = new Set<string>();
   /** Own messages in conversations that the catch-up has not reported yet. */
   #earlyEchoes: proto.Record[] = [];
   /** The conversation whose gap is read first. */
@@ -138,13 +140,13 @@ export class Inbox {
   /** Handles a new connection. Held records are dropped, because everything above the cursor is sent again. */
   connected(history: Uint8Array, attachRecords: number): void {
     this.#newestRecords = BigInt(attachRecords) || NEWEST_RECORDS;
-    this.#dropHeld();
+    this.dropHeld();
     if (this.#history.length === 0) this.reset(history, []);
   }
 
   /** Handles a cursor that belonged to another history, as after a restore. */
   reset(history: Uint8Array, forks: proto.CursorMove[]): void {
-    this.#dropHeld();
+    this.dropHeld();
     this.#history = history;
     this.#releasedSteps.clear();
     const shared = new Map(forks.map((fork) => [toHex(fork.conversation), fork.seqId]));
@@ -158,11 +160,22 @@ export class Inbox {
 
   /** Forgets everything, because the store has. The next connection starts from the beginning. */
   clear(): void {
-    this.#dropHeld();
+    this.dropHeld();
     this.#history = new Uint8Array();
     this.#releasedSteps.clear();
     this.#positions.clear();
     this.#changes = [];
+  }
+
+  /** Drops everything that has not been released. */
+  dropHeld(): void {
+    this.#gaps.clear();
+    this.#confirmed.clear();
+    this.#receivedSteps.clear();
+    this.#attachedRows.clear();
+    this.#earlyEchoes = [];
+    this.#heldRecords = 0;
+    this.#allSlotsReceived = false;
   }
 
   attached({ slot, conversations }: proto.Attached): void {
@@ -171,6 +184,7 @@ export class Inbox {
     for (const row of conversations) {
       const position = this.#locate(row.conversation, this.backlog === "all" ? max(row.visibleFrom, 1n) : 0n);
       position.head = max(position.head, row.headSeq);
+      this.#confirmed.add(position.key);
       rows.push({ ...row });
       this.#changes.push({ type: "row", row });
     }
@@ -178,6 +192,7 @@ export class Inbox {
 
   delivered({ records, step }: proto.Deliver, nowMs: number): void {
     for (const record of records) this.#accept({ record, isEcho: false }, nowMs);
+    for (const record of this.#earlyEchoes.splice(0)) this.acked(record, nowMs);
     // A live record can come before `caught_up`, which opens the gaps of the slot's rows and brings the step again.
     if (step && !this.#attachedRows.has(step.slot)) this.#receiveStep(step);
   }
@@ -195,9 +210,13 @@ export class Inbox {
 
   /** Handles the ack of an own message, which the server does not push to the connection that sent it. */
   acked(record: proto.Record, nowMs: number): void {
-    const hasStarted = (this.#positions.get(toHex(record.conversation))?.next ?? 0n) !== 0n;
-    if (hasStarted || this.#allSlotsReceived) this.#accept({ record, isEcho: true }, nowMs);
-    else this.#earlyEchoes.push(record);
+    const position = this.#positions.get(toHex(record.conversation));
+    const hasStarted = position !== undefined && position.next !== 0n;
+    // A reset may still come, and the records of a gap would then lie on top of lost ones.
+    const isSafe = hasStarted && (record.seqId <= position.next || this.#confirmed.has(position.key));
+    if (isSafe || this.#allSlotsReceived) return this.#accept({ record, isEcho: true }, nowMs);
+    if (hasStarted) position.head = max(position.head, record.seqId);
+    this.#earlyEchoes.push(record);
   }
 
   /** Reads a conversation's gap before the others, because the user is looking at it. */
@@ -288,6 +307,7 @@ export class Inbox {
       position.next = seqId > position.head ? max(position.head - this.#newestRecords + 1n, 1n) : seqId;
     }
     position.head = max(position.head, seqId);
+    if (!arrival.isEcho && !this.#allSlotsReceived) this.#confirmed.add(position.key);
     if (seqId === position.next) {
       this.#release(position, arrival);
       const gap = this.#gaps.get(position.key);
@@ -318,7 +338,7 @@ export class Inbox {
     if (isEcho && (position.ordinal !== 0n || record.seqId === 1n)) {
       record.ordinal = position.ordinal + (isCountable(record) ? 1n : 0n);
     }
-    this.#changes.push({ type: "record", record, isEcho, isFirst: position.isNew });
+    this.#changes.push({ type: "record", record, isEcho, isFirst: position.isNew, follows: position.next - 1n });
     Object.assign(position, { next: record.seqId + 1n, ordinal: record.ordinal, isNew: false });
   }
 
@@ -347,15 +367,6 @@ export class Inbox {
   #receiveStep({ slot, value }: proto.CursorStep): void {
     // Step 0 is the same as no step. Leaving it out keeps the cursor to the slots in which the user has conversations.
     if (value > 0n) this.#receivedSteps.set(slot, max(value, this.#receivedSteps.get(slot) ?? 0n));
-  }
-
-  #dropHeld(): void {
-    this.#gaps.clear();
-    this.#receivedSteps.clear();
-    this.#attachedRows.clear();
-    this.#earlyEchoes = [];
-    this.#heldRecords = 0;
-    this.#allSlotsReceived = false;
   }
 }
 

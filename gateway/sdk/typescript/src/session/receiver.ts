@@ -2,8 +2,11 @@
 //
 // Catch-up brings only the rows, and the missed records are read as gaps. So the list of conversations comes first,
 // other replies do not wait behind megabytes, and a new connection continues after the last page that arrived.
+//
+// Invariant: from a reset until its forks are found, the inbox gets nothing. What arrives meanwhile waits.
 
 import { max } from "../bigint.js";
+import { equalBytes } from "../bytes.js";
 import type { Connection } from "../connection.js";
 import { SkeinError, isInvisible, toSkeinError } from "../error.js";
 import type * as proto from "../generated/client_pb.js";
@@ -12,6 +15,7 @@ import type { Push } from "../operations.js";
 import { lastAfterGap } from "../replica/queries.js";
 import type { Replica } from "../replica/replica.js";
 import { Alarm, monotonicMs } from "../timing.js";
+import { ForkSearch } from "./forks.js";
 import type { Fill, Inbox } from "./inbox.js";
 import { Pacer } from "./pacer.js";
 
@@ -28,6 +32,16 @@ export interface ReceiverListener {
   /** These records came from the server, in any order and perhaps not for the first time. */
   received(records: proto.Record[]): void;
   caughtUp(): void;
+  /** The store has data that the server may have lost. `caughtUp` follows once that is gone. */
+  resetBegan(): void;
+}
+
+/** A reset that the inbox has yet to hear of. */
+interface PendingReset {
+  /** The history of each of its pushes. The first is empty if the server has kept its history id. */
+  histories: Uint8Array[];
+  /** The inbox's later inputs. */
+  inputs: (() => void)[];
 }
 
 export class Receiver {
@@ -37,6 +51,8 @@ export class Receiver {
   #hasAskedForPreviews = false;
   #hasReportedCaughtUp = false;
   #isReadingTail = false;
+  #reset: PendingReset | undefined;
+  #forkSearch: ForkSearch | undefined;
 
   constructor(
     private readonly inbox: Inbox,
@@ -61,21 +77,25 @@ export class Receiver {
 
   disconnected(): void {
     this.#connection = undefined;
+    // The cursor is unchanged, so the next connection brings the reset again.
+    this.#reset = undefined;
     this.#alarm.set();
   }
 
   /** Call it after closing the connection, when the store has lost what was received. */
   startOver(): void {
     this.inbox.clear();
+    this.#reset = this.#forkSearch = undefined;
     this.#hasAskedForPreviews = false;
   }
 
   pushed(push: Push): void {
+    if (push.name === "push.cursor_reset") return this.#beginReset(push.body.history);
+    if (this.#reset) return this.#defer(this.#reset, () => this.pushed(push));
     const nowMs = monotonicMs();
     if (push.name === "push.deliver") this.inbox.delivered(push.body, nowMs);
     else if (push.name === "push.attached") this.inbox.attached(push.body);
     else if (push.name === "push.caught_up") this.inbox.caughtUp(push.body, nowMs);
-    else if (push.name === "push.cursor_reset") this.inbox.reset(push.body.history, push.body.forks);
     else if (push.name === "push.receipts") {
       void this.replica.submit(push.body.receipts.map((receipt) => ({ type: "receipt", receipt })));
     }
@@ -88,8 +108,40 @@ export class Receiver {
   }
 
   acked(record: proto.Record): void {
+    if (this.#reset) return this.#defer(this.#reset, () => this.acked(record));
     this.inbox.acked(record, monotonicMs());
     this.#advance();
+  }
+
+  #beginReset(history: Uint8Array): void {
+    const connection = this.#connection;
+    if (!connection) return;
+    const reset: PendingReset = { histories: [...(this.#reset?.histories ?? []), history], inputs: [] };
+    this.#reset = reset;
+    this.#hasReportedCaughtUp = false;
+    this.inbox.dropHeld();
+    this.listener.resetBegan();
+    if (history.length === 0) return;
+    if (!this.#forkSearch || !equalBytes(this.#forkSearch.history, history)) {
+      this.#forkSearch = new ForkSearch(this.replica, history);
+    }
+    this.#forkSearch.run(connection).then(
+      (forks) => this.#finishReset(reset, forks),
+      (cause: unknown) => connection.close(toSkeinError(cause, "disconnected")),
+    );
+  }
+
+  #finishReset(reset: PendingReset, forks: proto.CursorMove[]): void {
+    if (this.#reset !== reset) return;
+    this.#reset = this.#forkSearch = undefined;
+    for (const history of reset.histories) this.inbox.reset(history, forks);
+    this.#advance();
+    for (const input of reset.inputs) input();
+  }
+
+  #defer({ inputs }: PendingReset, input: () => void): void {
+    if (inputs.push(input) <= UNCOMMITTED_CHANGES_MAX) return;
+    this.#connection?.close(new SkeinError("disconnected", "too much has arrived during a reset"));
   }
 
   /** Carries out whatever the inbox wants done after an input. */
@@ -102,6 +154,7 @@ export class Receiver {
     }
     if (this.inbox.isCaughtUp && !this.#hasReportedCaughtUp) {
       this.#hasReportedCaughtUp = true;
+      this.#forkSearch = undefined;
       void committed.then(() => connection.isClosed || this.listener.caughtUp());
     }
     for (let fill; this.#pacer.hasRoom && (fill = this.inbox.takeFill(monotonicMs()));) {

@@ -169,6 +169,7 @@ export class Session {
     this.#receiver = new Receiver(inbox, this.#replica, {
       received: (records) => this.#dequeueOwn(records),
       caughtUp: () => this.#handleCaughtUp(),
+      resetBegan: () => [this.#auditor, this.#verifier].forEach((part) => part.disconnected()),
     });
     const caller = { newId: () => this.#clock.newId(), call: this.call.bind(this) };
     this.#encryption = new SessionEncryption(this.#replica, saved.encryption, options.encryption, {
@@ -465,7 +466,7 @@ export class Session {
         this.#encryption.connected(connection, hello.history);
         this.#receiver.connected(connection, hello);
         this.#sender.connected(connection, hello.batchMessagesMax);
-        for (const part of [this.#housekeeper, this.#verifier, this.#lostMessages]) part.connected(connection);
+        for (const part of [this.#housekeeper, this.#lostMessages]) part.connected(connection);
         this.#streams.connected();
         // After a failure, the next connection tries again.
         this.#ending.tellServer().catch(() => undefined);
@@ -497,6 +498,8 @@ export class Session {
   #handleCaughtUp(): void {
     const { connection } = this.#link;
     if (connection) this.#auditor.start(connection);
+    // Until now, the server might have had other records at the stored positions.
+    if (connection) this.#verifier.connected(connection);
     this.#setStatus({ state: "online" });
   }
 

@@ -1,15 +1,15 @@
 // Compares stored messages with the server's, where they may have changed without a record.
 //
 // History omits whatever lies between expired messages, and whatever happened while the user was not a member. The
-// store notes each such conversation, and each in which the auditor has found removed text. This works through their
-// messages, newest first, a page at a time.
+// store notes each such conversation, each in which the auditor has found removed text, and each whose changes a reset
+// has put in doubt. This works through their messages, newest first, a page at a time.
 
 import type { Connection } from "../connection.js";
 import { ignoreInvisible } from "../error.js";
-import { max } from "../bigint.js";
+import { max, min } from "../bigint.js";
 import { toHex } from "../ids.js";
 import type { Replica } from "../replica/replica.js";
-import { records, rows, unverified } from "../replica/tables.js";
+import { rows, spans, unverified } from "../replica/tables.js";
 import type { ChoreSteps } from "./chore.js";
 
 const PAGE_RECORDS = 50;
@@ -25,10 +25,10 @@ async function verifyNextPage(replica: Replica, connection: Connection, key: str
   const next = await replica.read(async (transaction) => {
     const mark = await unverified.get(transaction, [key]);
     if (!mark) return undefined;
-    const range = records.between([key], 0n, mark.seqId);
-    const [newest] = await records.scan(transaction, range, { reverse: true, limit: 1 });
+    const span = await spans.get(transaction, [key]);
+    const newest = span && span.first <= mark.seqId ? min(span.last, mark.seqId) : 0n;
     const preview = (await rows.get(transaction, [key]))?.last?.seqId ?? 0n;
-    return { ...mark, fromSeq: max(newest?.seqId ?? 0n, preview <= mark.seqId ? preview : 0n) };
+    return { ...mark, fromSeq: max(newest, preview <= mark.seqId ? preview : 0n) };
   });
   if (!next) return;
 

@@ -236,6 +236,9 @@ impl Inbox {
             self.accept_record(record, slot, now_ms, out);
         }
         if let Some(step) = step {
+            for record in std::mem::take(&mut self.early) {
+                self.sent(record, now_ms, out);
+            }
             self.receive_cursor_position(step, out);
         }
         self.report_caught_up(out);
@@ -243,16 +246,22 @@ impl Inbox {
 
     /// Handles the server's acknowledgement of a message that this device sent.
     pub fn sent(&mut self, record: Record, now_ms: u64, out: &mut Vec<Event>) {
-        // After a server restore, the stored positions are invalid until the cursor reset arrives. If they were used, a
-        // new record could be mistaken for a duplicate of a pre-restore record with the same seq_id.
-        let has_position =
-            !self.awaits_reset && self.conversations.get(&record.conversation).is_some_and(|state| state.next != 0);
-        if self.catch_up == CatchUpPhase::InProgress && !has_position {
+        if self.catch_up == CatchUpPhase::InProgress && !self.has_position_for(&record) {
+            if let Some(state) = self.conversations.get_mut(&record.conversation).filter(|state| state.next != 0) {
+                state.head = state.head.max(record.seq_id.0);
+            }
             self.early.push(record);
             return;
         }
         self.accept_record(record, None, now_ms, out);
         self.report_caught_up(out);
+    }
+
+    /// Whether an own message can be delivered during the catch-up. A reset may still make the stored positions invalid.
+    /// The message could then be mistaken for a duplicate, or the records of its gap be stored on top of lost ones.
+    fn has_position_for(&self, record: &Record) -> bool {
+        let Some(state) = self.conversations.get(&record.conversation) else { return false };
+        !self.awaits_reset && state.next != 0 && (record.seq_id.0 <= state.next || state.slot.is_some())
     }
 
     /// Handles the current state of each conversation that changed since this device last synced. These states arrive

@@ -337,6 +337,16 @@ fn an_ack_that_overtakes_the_reset_is_delivered_after_it() {
 }
 
 #[test]
+fn an_ack_causes_no_read_before_the_server_has_confirmed_its_conversation() {
+    let (mut inbox, mut out) = (caught_up_inbox(), Vec::new());
+    inbox.connected(LOCAL_USER, &Bytes::from_static(b"h"));
+    inbox.sent(record(1, 5), 0, &mut out);
+    assert_eq!(inbox.take_fill(10_000), None);
+    inbox.deliver(vec![record(1, 4)], Some(cursor_position(12)), 0, &mut out);
+    assert_eq!((delivered_seq_ids(&out), cursor_value(&inbox)), (vec![(1, 4), (1, 5)], 12));
+}
+
+#[test]
 fn skipping_the_backlog_catches_up_known_conversations_only() {
     let mut progress = Progress::default();
     progress.note_record(conversation(1), SeqId(1));

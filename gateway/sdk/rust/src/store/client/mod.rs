@@ -3,7 +3,8 @@
 //! One task runs eight loops: `receive` stores the session's events, `send` empties the send queue, `upload` uploads the
 //! queue's files, `refresh` fetches the data that the server does not push, `audit` looks for text that it has removed
 //! unannounced, `gaps` reads the messages that follow damaged history, `expire` deletes expired messages, and
-//! `keys` keeps the keys of encrypted conversations up to date. They all start over when damage has emptied the store.
+//! `keys` keeps the keys of encrypted conversations up to date. They all start over when damage has emptied the store,
+//! and after a `reset` of the cursor.
 //!
 //! Invariants:
 //!
@@ -46,6 +47,7 @@ mod names;
 mod receive;
 mod refresh;
 mod remote;
+mod reset;
 mod rooms;
 mod send;
 mod sign_out;
@@ -379,17 +381,23 @@ impl Worker {
         let mut repairs = self.shared.store.watch_repairs();
         let encrypted = self.shared.with_store(Store::encrypted_conversations).await?;
         self.shared.encrypted.lock().extend(encrypted);
-        tokio::select! {
-            ended = self.receive_events(server, options, tokens) => ended,
-            ended = self.send_queued_messages() => ended,
-            ended = self.upload_queued_files() => ended,
-            ended = self.refresh_when_woken() => ended,
-            ended = self.audit_periodically() => ended,
-            ended = self.read_past_gaps() => ended,
-            ended = self.expire_messages() => ended,
-            ended = self.maintain_keys() => ended,
-            _ = repairs.changed() => Err(repaired_error()),
-            () = self.shared.stop.cancelled() => Err(stopped_error()),
+        loop {
+            let reset = tokio::select! {
+                reset = self.receive_events(server, options.clone(), tokens.clone()) => reset?,
+                ended = self.send_queued_messages() => return ended,
+                ended = self.upload_queued_files() => return ended,
+                ended = self.refresh_when_woken() => return ended,
+                ended = self.audit_periodically() => return ended,
+                ended = self.read_past_gaps() => return ended,
+                ended = self.expire_messages() => return ended,
+                ended = self.maintain_keys() => return ended,
+                _ = repairs.changed() => return Err(repaired_error()),
+                () = self.shared.stop.cancelled() => return Err(stopped_error()),
+            };
+            tokio::select! {
+                followed = self.follow_reset(reset, server, options.clone(), tokens.clone()) => followed?,
+                () = self.shared.stop.cancelled() => return Err(stopped_error()),
+            }
         }
     }
 

@@ -1,13 +1,13 @@
 //! Runs the session, and stores its events before the application sees them.
 
 use std::collections::VecDeque;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use futures::FutureExt;
 use skein_ids::ConversationName;
 
+use super::reset::Reset;
 use super::{SessionConnection, Store, StoreError, Update, Worker, repaired_error};
 use crate::{Backlog, Event, Session, SessionOptions, SessionSender, ThreadRoots, TokenSource};
 
@@ -22,7 +22,7 @@ type TakenEvents = Result<(Vec<Event>, ThreadRoots), StoreError>;
 
 /// Closes the session when dropped. Otherwise the session would keep reconnecting until it had sent all of its queued
 /// messages.
-struct CloseOnDrop(Session);
+pub(super) struct CloseOnDrop(pub(super) Session);
 
 impl Drop for CloseOnDrop {
     fn drop(&mut self) {
@@ -31,12 +31,13 @@ impl Drop for CloseOnDrop {
 }
 
 impl Worker {
+    /// Returns when the server turns out to have lost data.
     pub(super) async fn receive_events(
         &self,
         server: &str,
         options: SessionOptions,
         tokens: Arc<dyn TokenSource>,
-    ) -> Result<Infallible, StoreError> {
+    ) -> Result<Reset, StoreError> {
         let repair_id = self.shared.with_store(Store::repair_id).await?;
         let progress = self.shared.with_store(Store::progress).await?;
         let backlog = if options.backlog == Backlog::All { Backlog::All } else { Backlog::Newest };
@@ -55,17 +56,30 @@ impl Worker {
             let (events, roots) = events?;
             let roots = Arc::new(roots);
             for events in split_after_each_greeting(events) {
+                if let Some(Event::Reset { history, .. }) = events.last() {
+                    return Ok(if history.is_empty() { Reset::SameHistory } else { Reset::NewHistory });
+                }
                 let opening = self.open_events(events, &roots, &sender);
                 let (events, roots) = (while_reading(opening, &mut session.0, &mut read_ahead).await?, roots.clone());
                 let apply =
                     move |store: &Store| Ok(store.apply_unless_repaired(repair_id, &events, &roots)?.then_some(events));
                 let events = self.shared.with_store(apply).await?.ok_or_else(repaired_error)?;
+                if self.greets_other_history(&events).await? {
+                    return Ok(Reset::NewHistory);
+                }
                 self.trigger_background_work_for_events(&events, &sender).await?;
                 for event in events {
                     self.report(Update::Event(event)).await;
                 }
             }
         }
+    }
+
+    /// Whether the events end with a connection to another history. A reset is then certain, so nothing may use it.
+    async fn greets_other_history(&self, events: &[Event]) -> Result<bool, StoreError> {
+        let Some(Event::Online { history, .. }) = events.last() else { return Ok(false) };
+        let history = history.clone();
+        self.shared.with_store(move |store| store.is_restored(&history)).await
     }
 
     async fn open_events(
@@ -95,7 +109,7 @@ impl Worker {
         if events.iter().any(may_change_contacts) {
             self.shared.are_contacts_stale.store(true, Ordering::Relaxed);
         }
-        if events.iter().any(|event| matches!(event, Event::Reset { .. } | Event::Online { .. })) {
+        if events.iter().any(|event| matches!(event, Event::Online { .. })) {
             self.shared.wake_send.notify_one();
             self.shared.wake_edits.notify_one();
         }
@@ -192,11 +206,7 @@ async fn take_events(session: &mut Session) -> TakenEvents {
 
 /// Whether the event may change the user's contacts. Such changes are announced in the user's system log.
 fn may_change_contacts(event: &Event) -> bool {
-    match event {
-        Event::Record(record) => matches!(record.conversation.name(), Some(ConversationName::System(_))),
-        Event::Reset { .. } => true,
-        _ => false,
-    }
+    matches!(event, Event::Record(record) if matches!(record.conversation.name(), Some(ConversationName::System(_))))
 }
 
 #[cfg(test)]

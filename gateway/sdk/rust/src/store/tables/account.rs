@@ -101,6 +101,11 @@ impl Store {
         })
     }
 
+    /// Whether the stored data belongs to another history than the server's.
+    pub(in crate::store) fn is_restored(&self, history: &[u8]) -> Result<bool, StoreError> {
+        self.read(|tables| tables.is_restored(history))
+    }
+
     /// A number that changes whenever damage empties the store, in any process.
     pub(in crate::store) fn repair_id(&self) -> Result<i64, StoreError> {
         self.read(|tables| Ok(read_repair_id(tables.database)?))

@@ -216,17 +216,27 @@ impl ConversationRow {
         }
     }
 
-    /// Forgets all records after the seq_id `fork`, because the server was restored from a backup. Also forgets the
-    /// conversation's state, which the server sends again.
-    pub fn roll_back(&mut self, fork: SeqId, user: UserId) {
-        let title = std::mem::take(&mut self.state.title);
+    /// Forgets all records after the seq_id `fork`, which the server has lost. Also forgets the conversation's state,
+    /// which the server sends again, except for what the list shows until then.
+    pub fn roll_back(&mut self, fork: SeqId, user: UserId, is_encrypted: bool) {
         let oldest = self.oldest.max(self.state.visible_from).min(fork.next());
         let highest = self.highest.min(fork);
-        let unverified = self.unverified.map(|(first, last)| (first, last.min(highest)));
-        let unverified = unverified.filter(|(first, last)| first <= last);
+        // A lost record may have changed any message, and hiding one leaves no record. The keyring learns the positions
+        // of encrypted messages in the new history by opening them.
+        let is_in_doubt =
+            self.state.head > highest || !self.state.hidden.is_empty() || is_encrypted || self.unverified.is_some();
+        let unverified = (is_in_doubt && highest != SeqId(0)).then_some((SeqId(1), highest));
         let blank = ConversationRow::new(self.state.conversation, user);
-        *self = ConversationRow { oldest, highest, passed_to: highest, unverified, ..blank };
-        (self.state.title, self.state.head) = (title, highest);
+        let state = Conversation {
+            head: highest,
+            head_ordinal: self.state.head_ordinal,
+            last_time: self.state.last_time,
+            read: self.state.read.min(highest),
+            title: std::mem::take(&mut self.state.title),
+            marks: self.state.marks,
+            ..blank.state.clone()
+        };
+        *self = ConversationRow { state, oldest, highest, passed_to: highest, unverified, ..blank };
     }
 
     /// The time at which a record expires. The ack of the user's own message does not include this time, so it is

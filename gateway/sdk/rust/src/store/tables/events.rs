@@ -141,7 +141,7 @@ impl Tables<'_> {
         self.save_message(&message)
     }
 
-    /// After the server was restored from a backup, deletes the local data that the server no longer has. Messages that
+    /// After the server has lost data, as in a restore, deletes the local data that the server no longer has. Messages that
     /// are still waiting to be sent stay queued, and the user's own are kept until the server has been asked for them.
     fn discard_data_lost_in_server_restore(
         &self,
@@ -158,7 +158,8 @@ impl Tables<'_> {
             let last_kept = fork.unwrap_or_default();
             self.delete_messages_after(row.state.conversation, last_kept)?;
             if fork.is_some() {
-                row.roll_back(last_kept, self.user);
+                let mark = self.query_first("SELECT 1 FROM encrypted WHERE id = ?1", (id,), |_| Ok(()))?;
+                row.roll_back(last_kept, self.user, mark.is_some());
                 self.save_conversation(&row)?;
             } else {
                 self.execute("DELETE FROM conversations WHERE id = ?1", (id,))?;

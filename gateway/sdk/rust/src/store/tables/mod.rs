@@ -37,6 +37,7 @@ mod encrypted;
 mod events;
 mod file;
 mod files;
+mod forks;
 mod gaps;
 #[cfg(feature = "encryption")]
 mod keys;
@@ -59,6 +60,7 @@ mod verify;
 pub use account::PresentUser;
 pub(super) use files::PendingUpload;
 pub use files::{QUEUED_FILE_BYTES_MAX, QueuedFile};
+pub(super) use forks::StoredRange;
 pub use messages::Page;
 pub(super) use people::ContactList;
 pub use queue::{QUEUED_MESSAGES_MAX, QueueChange, QueueId, QueuedMessage};

@@ -137,34 +137,46 @@ impl Tables<'_> {
         let range = (conversation.to_bytes(), first.0, last.0);
         let sql = "SELECT seq_id FROM messages WHERE conversation = ?1 AND seq_id BETWEEN ?2 AND ?3 AND is_countable";
         let mut gone = BTreeSet::from_iter(self.query_all(sql, range, |found| Ok(SeqId(found.get(0)?)))?);
-        let (mut recalled, mut edited) = (Vec::new(), Vec::new());
+        let (mut recalled, mut edited, mut returned) = (Vec::new(), Vec::new(), Vec::new());
         let is_compared = |record: &Record| {
             record.conversation == conversation && (first..=last).contains(&record.seq_id) && is_stored_itself(record)
         };
         for record in page.records.into_iter().filter(is_compared) {
             let seq = record.seq_id;
             recalled.extend(record.removed.then_some(seq));
-            if self.replace_message(row, record.clone())? {
+            let stored = self.find_message(conversation, seq)?;
+            let has_returned = !record.removed && stored.as_ref().is_none_or(|stored| stored.removed);
+            let is_edited = record.changes.edits > 0 || stored.as_ref().is_some_and(|stored| stored.changes.edits > 0);
+            if self.replace_message(row, stored, record.clone())? {
                 self.save_thread_and_call(&record, &page.roots)?;
                 gone.remove(&seq);
-                edited.extend((record.changes.edits > 0 || record.kind == RecordKind::MERGED).then_some(record));
+                returned.extend(has_returned.then_some(seq));
+                edited.extend((is_edited || record.kind == RecordKind::MERGED).then_some(record));
             }
         }
         edited.iter().try_for_each(|message| self.update_quotes_of(message.seq_id, message))?;
         gone.iter().try_for_each(|&seq| self.delete_message(conversation, seq))?;
         gone.iter().chain(&recalled).try_for_each(|&seq| self.erase_quotes_of(conversation, seq))?;
         let sql = "UPDATE messages SET is_stale = 0 WHERE conversation = ?1 AND seq_id BETWEEN ?2 AND ?3 AND is_stale";
-        self.execute(sql, range)
+        self.execute(sql, range)?;
+        // Only the server knows whether a quote gets its text back with its original.
+        let sql = "UPDATE messages SET is_stale = 1 WHERE conversation = ?1 AND quoted_seq_id = ?2";
+        returned.iter().try_for_each(|seq| self.execute(sql, (conversation.to_bytes(), seq.0)))
     }
 
     /// Stores the server's version of a message. Returns false if that version is not to be shown.
-    fn replace_message(&self, row: &ConversationRow, mut message: Record) -> Result<bool, StoreError> {
-        let stored = self.find_message(message.conversation, message.seq_id)?;
-        // A quote that has lost its text, as when its original expired, does not get it back.
+    fn replace_message(
+        &self,
+        row: &ConversationRow,
+        stored: Option<Record>,
+        mut message: Record,
+    ) -> Result<bool, StoreError> {
+        // A quote that has lost its text, as when its original expired, does not get it back while that is gone.
         if let Some(quote) = &mut message.extras.reply_to
             && let Some(known) = stored.as_ref().and_then(|stored| stored.extras.reply_to.as_ref())
             && known.seq_id == quote.seq_id
             && known.preview.is_empty()
+            && self.find_message(message.conversation, SeqId(quote.seq_id))?.is_none_or(|original| original.removed)
         {
             quote.preview.clear();
         }
