@@ -49,7 +49,7 @@ export interface SessionEvents {
   /** The device's status for encryption, or the notices for the user, have changed. */
   encryption: EncryptionState;
   status: Status;
-  /** The store dropped what it had received, because it was damaged or the server was restored from a backup. */
+  /** The store dropped what the server has lost, as in a restore, or everything because it was damaged. */
   reset: undefined;
 }
 
