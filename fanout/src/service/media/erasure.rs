@@ -7,6 +7,7 @@
 //! - A file counts as spared only after the other shards have finished the erasure. Until then, one of them may still
 //!   show it as a group's avatar.
 
+use futures::future::try_join_all;
 use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
 use sequencer::state::{Erasure, MediaRow, ReportedContent, StateView};
 
@@ -16,6 +17,8 @@ use crate::{Code, RequestError};
 
 /// The number of media rows that are listed at a time.
 const BATCH_ROWS: usize = 256;
+/// The number of files that are deleted at once, so that their commands share syncs.
+const CONCURRENT_FILES: usize = 32;
 
 impl Media {
     /// Deletes the user's files from every node. Their shard must have sealed the erasure. Returns false if the call
@@ -28,8 +31,10 @@ impl Media {
         while let Some(after) = next {
             let shard = self.core.home_shard_of(erasure.user).handle();
             let (listed, last) = shard.sealed_media(after, BATCH_ROWS).await?;
-            for media in listed.into_iter().filter(|media| media.home() == home) {
-                has_spared |= self.erase_file(media, erasure).await?;
+            let own = Vec::from_iter(listed.into_iter().filter(|media| media.home() == home));
+            for some in own.chunks(CONCURRENT_FILES) {
+                let erasing = Vec::from_iter(some.iter().map(|media| self.erase_file(*media, erasure)));
+                has_spared |= try_join_all(erasing).await?.contains(&true);
             }
             next = last.filter(|last| last.home() == home);
         }
