@@ -83,7 +83,8 @@ impl<H: Host> Keyring<H> {
         if row.device.is_empty() && row.candidate.is_empty() {
             return Ok(());
         }
-        *self.new_history.lock() = (row.history != history).then(|| history.into());
+        let history = self.local_history(history).await?;
+        *self.new_history.lock() = (row.history != history).then_some(history);
         self.refresh().await
     }
 

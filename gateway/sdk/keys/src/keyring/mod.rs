@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `account` | Enrolls the device, binds it to each session, and recovers the user's history |
 //! | `starting` | Turns encryption on, and again after a restore has undone it |
+//! | `history` | Makes a server's start from an old disk count as a restore |
 //! | `sync` | Reads a conversation's key log, and stores its keys |
 //! | `sending_key`, `sealing` | Choose or make a key, and encrypt messages and edits |
 //! | `opening` | Decrypts messages, and refuses those that a server has forged, moved or repeated |
@@ -35,6 +36,7 @@ macro_rules! without_conflict {
 
 mod account;
 mod files;
+mod history;
 mod opening;
 mod pins;
 mod requests;

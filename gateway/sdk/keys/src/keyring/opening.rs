@@ -155,10 +155,12 @@ struct Opener<'a, H> {
 impl<H: Host> Keyring<H> {
     /// Opens records of the server's `history`, after fetching the keys that the device lacks.
     pub async fn open(&self, history: &[u8], records: &[Incoming]) -> Result<Vec<Opened>, Failure> {
+        // A rollback during this call must not make these records part of the new history.
+        let history = self.local_history(history).await?;
         let keys = self.keys_for(records).await?;
         // Each conflict is another writer's progress, and a caller that gave up could not go on receiving.
         loop {
-            match self.open_with(history, records, keys.clone()).await {
+            match self.open_with(&history, records, keys.clone()).await {
                 Err(Failure::Conflict) => {}
                 opened => return opened,
             }

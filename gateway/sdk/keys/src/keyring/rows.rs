@@ -4,6 +4,7 @@
 //!   account                     the device, and what the server last said about the account
 //!   notices                     what the user has to be told
 //!   pending                     the conversations whose key logs may have asks or shares
+//!   rollbacks                   how often the server has lost data but kept its history id
 //!   log/CONVERSATION            the position in a key log, and the key for sending
 //!   start/CONVERSATION          the authorization with which encryption was turned on
 //!   mls/CONVERSATION            the MLS state at that position
@@ -37,6 +38,10 @@ pub(super) fn notices() -> Name<NoticesRow> {
 
 pub(super) fn pending() -> Name<PendingRow> {
     Name("pending".into(), PhantomData)
+}
+
+pub(super) fn rollbacks() -> Name<u64> {
+    Name("rollbacks".into(), PhantomData)
 }
 
 pub(super) fn log(conversation: ConversationId) -> Name<LogRow> {

@@ -179,7 +179,7 @@ impl<H: Host> Keyring<H> {
     /// Chooses a key at once after a restore, which may have lost the encryption itself.
     async fn present_key(&self, conversation: ConversationId, history: &[u8]) -> Result<Option<Arc<Key>>, Failure> {
         let row = self.get(rows::log(conversation)).await?;
-        if row.history == history && row.sending.is_empty() {
+        if row.sending.is_empty() && row.history == self.local_history(history).await? {
             return Ok(None);
         }
         self.sending_key(conversation, history).await.map(Some)

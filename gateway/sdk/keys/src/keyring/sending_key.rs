@@ -72,6 +72,7 @@ impl<H: Host> Keyring<H> {
     /// Returns the key that was last chosen, unless the server has refused it or has been restored since.
     pub(super) async fn sending_key(&self, conversation: ConversationId, history: &[u8]) -> Result<Arc<Key>, Failure> {
         let (device, row) = (self.device().await?, self.get(rows::log(conversation)).await?);
+        let history = self.local_history(history).await?;
         let (id, is_current) = (KeyId(id_of(&row.sending)), row.history == history && row.device == device.id().0);
         match self.key_of(id, &self.get(rows::key(id)).await?).filter(|_| is_current) {
             Some(key) => Ok(key),

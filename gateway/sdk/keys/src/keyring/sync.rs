@@ -50,9 +50,12 @@ impl<H: Host> Keyring<H> {
     async fn read_page(&self, conversation: ConversationId, device: &Device) -> Result<bool, Failure> {
         let mut transaction = self.begin();
         let row = transaction.get(rows::log(conversation)).await?;
+        // A rollback during the request is then a conflict, because the page may be from before it.
+        transaction.get(rows::rollbacks()).await?;
         let page = self.page_after(conversation, row.position).await?;
+        let history = transaction.local_history(&page.history).await?;
         let mut reader = Reader { transaction, conversation, device, row, log: None };
-        if reader.begin_again_if_needed(&page.history) {
+        if reader.begin_again_if_needed(&history) {
             return reader.commit().await.map(|()| true);
         }
         let before = reader.row.position;

@@ -10,4 +10,5 @@ mod large_group;
 mod model;
 mod published;
 mod recovery_key;
+mod rollback;
 mod support;

@@ -55,6 +55,11 @@ impl Keyring {
         self.0.connected(&history).await.map_err(thrown)
     }
 
+    #[wasm_bindgen(js_name = rolledBack)]
+    pub async fn rolled_back(&self) -> Thrown<()> {
+        self.0.rolled_back().await.map_err(thrown)
+    }
+
     pub async fn refresh(&self) -> Thrown<()> {
         self.0.refresh().await.map_err(thrown)
     }

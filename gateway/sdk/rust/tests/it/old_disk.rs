@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use skein_client::store::{Page, Store, Update};
+use skein_client::store::{Page, RecoveryKey, Store, Update};
 use skein_client::{ConversationId, Event, Extras, Quote, Record, SeqId};
 
 use crate::harness::{Device, Server, new_id, new_text, post, post_messages};
@@ -70,5 +70,63 @@ async fn a_device_keeps_what_the_server_still_has_without_the_changes_that_it_ha
     expected.extend(["new//0"; 5].map(String::from));
     bob.wait_until(|store| shown(store, chat) == expected).await;
     bob.stop().await;
+    server.stop().await;
+}
+
+/// Starts Alice's and Bob's devices on their stores in `dir`, and waits until they have caught up.
+async fn start_devices(server: &Server, dir: &Path) -> (Device, Device) {
+    let start = async |name: &str| {
+        let mut device = Device::start(&server.address, server.login(name).await.access_token, &dir.join(name));
+        device.wait_for_update(|update| *update == Update::Event(Event::CaughtUp)).await;
+        device
+    };
+    (start("alice").await, start("bob").await)
+}
+
+/// Enrolls a further device, so that the next message needs a new entry in the key log.
+async fn add_tablet(server: &Server, name: &str, key: &RecoveryKey) {
+    let tablet = server.start_device(name).await;
+    tablet.client.keys().enroll(key).await.unwrap();
+    tablet.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn encrypted_conversations_go_on_although_messages_keys_and_an_encryption_were_lost() {
+    let dir = tempfile::tempdir().unwrap();
+    let [disk, old_disk] = ["disk", "old"].map(|name| dir.path().join(name));
+    let (alices_key, bobs_key) = (RecoveryKey::generate(), RecoveryKey::generate());
+    let server = Server::start_alone(&disk).await;
+    let (alice, mut bob) = start_devices(&server, dir.path()).await;
+    alice.client.keys().enroll(&alices_key).await.unwrap();
+    bob.client.keys().enroll(&bobs_key).await.unwrap();
+    let chat = alice.client.open_direct("bob").await.unwrap().conversation;
+    bob.client.open_direct("alice").await.unwrap();
+    let group = server.connect("alice").await.create_group("team", &[bob.user()], new_id()).await.unwrap().conversation;
+    alice.client.keys().encrypt(chat).await.unwrap();
+    alice.client.send_text(chat, "kept").await.unwrap();
+    bob.wait_for_texts(chat, &["kept"]).await;
+    tokio::join!(alice.stop(), bob.stop());
+    server.stop().await;
+    copy_dir(&disk, &old_disk);
+
+    let server = Server::start_alone(&disk).await;
+    add_tablet(&server, "bob", &bobs_key).await;
+    let (mut alice, mut bob) = start_devices(&server, dir.path()).await;
+    alice.client.keys().encrypt(group).await.unwrap();
+    alice.say(group, "lost").await;
+    alice.say(chat, "lost").await;
+    bob.wait_for_texts(group, &["lost"]).await;
+    bob.wait_for_texts(chat, &["kept", "lost"]).await;
+    tokio::join!(alice.stop(), bob.stop());
+    server.stop().await;
+
+    let server = Server::start_alone(&old_disk).await;
+    add_tablet(&server, "alice", &alices_key).await;
+    let (alice, mut bob) = start_devices(&server, dir.path()).await;
+    alice.client.send_text(chat, "new").await.unwrap();
+    alice.client.send_text(group, "new").await.unwrap();
+    bob.wait_for_texts(chat, &["kept", "new"]).await;
+    bob.wait_for_texts(group, &["new"]).await;
+    tokio::join!(alice.stop(), bob.stop());
     server.stop().await;
 }

@@ -33,6 +33,8 @@ export class Opener {
     private readonly replica: Replica,
     /** Called after a record of keys, which leaves work for the background. */
     private readonly wake: () => void,
+    /** Called when the server has lost data but kept its history id. Later pushes wait for it. */
+    private readonly rolledBack: () => Promise<void>,
   ) {}
 
   disconnected(): void {
@@ -94,6 +96,7 @@ export class Opener {
   }
 
   #needsKeys(push: Push): boolean {
+    if (isRollback(push)) return this.keys.isSupported;
     if (push.name === "push.attached") this.previewsOf(push.body.conversations);
     if (push.name === "push.call_signal") return push.body.number !== 0 && this.keys.isSupported;
     return push.name === "push.deliver" && this.#select(push.body.records).length > 0;
@@ -103,7 +106,10 @@ export class Opener {
     try {
       while (queue.length > 0 && !connection.isClosed) {
         const taken = queue.slice(0, PAGE_MESSAGES);
+        const rollback = taken.findIndex(isRollback);
+        if (rollback >= 0) taken.length = rollback + 1;
         await this.#openPushes(taken);
+        if (rollback >= 0) await this.rolledBack();
         for (const push of taken) if (queue === this.#pushes && connection === this.keys.connection) deliver(push);
         queue.splice(0, taken.length);
       }
@@ -133,6 +139,10 @@ export class Opener {
       ),
     );
   }
+}
+
+function isRollback(push: Push): boolean {
+  return push.name === "push.cursor_reset" && push.body.history.length === 0;
 }
 
 function apply(record: proto.Record, result: Uint8Array | string | null | undefined): void {

@@ -52,7 +52,8 @@ export class SessionEncryption implements api.Encryption {
     this.#wake();
   });
   #hasKeys: boolean;
-  #isNewConnection = false;
+  /** Whether the keyring has yet to hear of a new connection, or to look at the server after a rollback. */
+  #mustCheckServer = false;
   #mayHaveWork = false;
   #isWorking = false;
   #retries = 0;
@@ -65,7 +66,13 @@ export class SessionEncryption implements api.Encryption {
   ) {
     this.#keys = new Keys(replica, loader, () => this.stateChanged(true));
     this.#marks = new Marks(replica, saved.marks);
-    this.#opener = new Opener(this.#keys, this.#marks, replica, () => this.#wake());
+    this.#opener = new Opener(
+      this.#keys,
+      this.#marks,
+      replica,
+      () => this.#wake(),
+      () => this.#rolledBack(),
+    );
     this.#hasKeys = saved.hasKeys && loader !== undefined;
   }
 
@@ -99,7 +106,7 @@ export class SessionEncryption implements api.Encryption {
       this,
     );
     connection.intercept = (operation, request) => interceptor.call(operation, request);
-    this.#isNewConnection = true;
+    this.#mustCheckServer = true;
     if (this.#hasKeys) this.#wake();
   }
 
@@ -237,6 +244,13 @@ export class SessionEncryption implements api.Encryption {
     return file && fromBinary(proto.EncryptedFileSchema, file);
   }
 
+  async #rolledBack(): Promise<void> {
+    if (!this.#hasKeys) return;
+    await this.#keys.use((keyring) => keyring.rolledBack());
+    this.#mustCheckServer = true;
+    this.#wake();
+  }
+
   #wake(): void {
     this.#mayHaveWork = true;
     if (!this.#isWorking && this.#keys.isSupported) void this.#work();
@@ -256,10 +270,14 @@ export class SessionEncryption implements api.Encryption {
 
   /** Returns whether nothing is left to try again. */
   async #maintain(): Promise<boolean> {
-    if (this.#isNewConnection) {
-      const { connection } = this.#keys;
-      await this.#keys.use((keyring) => keyring.connected(this.#keys.history));
-      this.#isNewConnection = connection !== this.#keys.connection;
+    if (this.#mustCheckServer) {
+      this.#mustCheckServer = false;
+      try {
+        await this.#keys.use((keyring) => keyring.connected(this.#keys.history));
+      } catch (error) {
+        this.#mustCheckServer = true;
+        throw error;
+      }
     }
     const hasMaintained = await this.#keys
       .use((keyring) => keyring.maintain())

@@ -124,6 +124,9 @@ impl Worker {
 
     async fn roll_back(&self, reset: Reset, user: User, history: Bytes, forks: Forks) -> Result<(), StoreError> {
         let keep = Vec::from_iter(forks.into_iter().filter(|&(_, fork)| fork != SeqId(0)));
+        if let Reset::SameHistory = reset {
+            self.shared.roll_back_keys().await?;
+        }
         // A store skips a reset to the history that it has. So it leaves that history, and `Online` brings it back.
         let next = match reset {
             Reset::NewHistory => history.clone(),

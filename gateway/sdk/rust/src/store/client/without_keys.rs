@@ -34,6 +34,10 @@ impl Client {
 }
 
 impl SharedClientState {
+    pub(super) async fn roll_back_keys(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     pub(super) async fn may_have_encrypted(&self) -> Result<bool, StoreError> {
         Ok(false)
     }

@@ -148,6 +148,11 @@ impl KeysState {
 }
 
 impl SharedClientState {
+    /// Tells the keyring that the server has lost data but kept its history id.
+    pub(super) async fn roll_back_keys(&self) -> Result<(), StoreError> {
+        Ok(self.keyring().await?.rolled_back().await?)
+    }
+
     /// Fails until the store has an owner.
     async fn keyring(&self) -> Result<&Keyring<ClientHost>, StoreError> {
         if let Some(keyring) = self.keys.keyring.get() {
