@@ -49,12 +49,13 @@ class Member:
 
 
 class Run:
-    """An odd seed has three nodes and a split. An even one has one node and a restore."""
+    """An odd seed has three nodes and a split. An even one has one node, and a restore or a start from an old disk."""
 
     def __init__(self, world: World, sdks: list[list[str]], seed: int) -> None:
         self.world, self.api, self.cluster = world, world.api, world.cluster
         self.chance, self.sdks = random.Random(seed), itertools.cycle(sdks)
         self.is_cluster = seed % 2 == 1
+        self.has_old_disk = seed % 4 == 0
         self.keys: dict[str, str] = {}
         self.members: list[Member] = []
         self.saved: list[Member] = []
@@ -168,13 +169,18 @@ class Run:
 
     def back_up(self) -> None:
         self.cluster.back_up()
+        if self.has_old_disk:
+            self.cluster.copy_disk()
         self.saved = list(self.members)
 
     def restore(self) -> None:
         """A device that the backup knows keeps its keys, so it signs in again without the recovery key."""
         for member in self.members:
             member.device.kill()
-        self.cluster.restore()
+        if self.has_old_disk:
+            self.cluster.start_from_old_disk()
+        else:
+            self.cluster.restore()
         self.api.sign_in_again()
         for member in self.members:
             if member in self.saved:
