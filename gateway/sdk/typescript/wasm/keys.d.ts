@@ -55,6 +55,7 @@ export class Keyring {
      */
     refused(conversation: Uint8Array | number[], send: Uint8Array | number[]): Promise<void>;
     removeDevice(id: Uint8Array | number[]): Promise<void>;
+    rolledBack(): Promise<void>;
     safetyNumber(user: bigint): Promise<unknown>;
     /**
      * Takes a `CallSignal`, and returns the `data` to send.
@@ -108,6 +109,7 @@ export interface InitOutput {
     readonly keyring_refresh: (a: number) => any;
     readonly keyring_refused: (a: number, b: number, c: number, d: number, e: number) => any;
     readonly keyring_removeDevice: (a: number, b: number, c: number) => any;
+    readonly keyring_rolledBack: (a: number) => any;
     readonly keyring_safetyNumber: (a: number, b: bigint) => any;
     readonly keyring_seal: (a: number, b: number, c: number, d: number, e: number, f: number, g: number) => any;
     readonly keyring_sealSignal: (a: number, b: number, c: number, d: number, e: number) => any;

@@ -259,6 +259,13 @@ export class Keyring {
         return ret;
     }
     /**
+     * @returns {Promise<void>}
+     */
+    rolledBack() {
+        const ret = wasm.keyring_rolledBack(this.__wbg_ptr);
+        return ret;
+    }
+    /**
      * @param {bigint} user
      * @returns {unknown}
      */
@@ -570,11 +577,11 @@ function __wbg_get_imports() {
         __wbg_randomFillSync_34b023059e3363de: function() { return handleError(function (arg0, arg1) {
             arg0.randomFillSync(arg1);
         }, arguments); },
-        __wbg_read_bc4dbf3ad6c3102d: function() { return handleError(function (arg0, arg1) {
+        __wbg_read_e315373704f9a3c1: function() { return handleError(function (arg0, arg1) {
             const ret = arg0.read(arg1);
             return ret;
         }, arguments); },
-        __wbg_request_7152ec53643d9008: function() { return handleError(function (arg0, arg1, arg2, arg3, arg4) {
+        __wbg_request_a31532d73cb16467: function() { return handleError(function (arg0, arg1, arg2, arg3, arg4) {
             var v0 = getArrayU8FromWasm0(arg3, arg4).slice();
             wasm.__wbindgen_free(arg3, arg4 * 1, 1);
             const ret = arg0.request(getStringFromWasm0(arg1, arg2), v0);
@@ -592,7 +599,7 @@ function __wbg_get_imports() {
             const ret = Reflect.set(arg0, arg1, arg2);
             return ret;
         }, arguments); },
-        __wbg_stateChanged_b345344908b62bdb: function(arg0) {
+        __wbg_stateChanged_a526bece1d7bf981: function(arg0) {
             arg0.stateChanged();
         },
         __wbg_static_accessor_GLOBAL_47606f218b307e03: function() {
@@ -627,7 +634,7 @@ function __wbg_get_imports() {
             const ret = arg0.versions;
             return ret;
         },
-        __wbg_write_223b59618ecefcfa: function() { return handleError(function (arg0, arg1, arg2) {
+        __wbg_write_25c58fc0946da7ca: function() { return handleError(function (arg0, arg1, arg2) {
             const ret = arg0.write(arg1, arg2);
             return ret;
         }, arguments); },
