@@ -152,7 +152,10 @@ fn a_native_export_holds_only_the_newest_state_and_reuses_its_files() {
     env.send("two");
     let second = export(&["--link"]);
     assert!(second["new_files"].as_u64() < second["files"].as_u64(), "{second}");
-    assert_eq!(list_files(&out.join("saves")).len(), 1);
+    assert_eq!(
+        list_files(&out.join("saves")),
+        ["export", "save"].map(|end| out.join(format!("saves/0000000002.{end}")))
+    );
     assert_eq!(list_files(&out.join("segments")).len() as u64, second["files"].as_u64().unwrap());
     let (restored, _) = env.restore(&out, &[]);
     restored.sign_in("alice");
@@ -162,6 +165,25 @@ fn a_native_export_holds_only_the_newest_state_and_reuses_its_files() {
     let data = dir.path().join("data");
     env.run(&["import", out.to_str().unwrap(), "--dev", "--shards", "9", "--data-dir", data.to_str().unwrap()]).done();
     assert_eq!(TestNode::with(dir, Vec::new()).export("imported.jsonl"), lines);
+}
+
+#[test]
+fn a_native_export_replaces_no_backup() {
+    let env = TestNode::new();
+    let (data, lone, mixed) = (env.data(), env.path("lone"), env.path("mixed"));
+    let export = |out: &Path| {
+        env.run(&["export", "--format", "native", "--out", out.to_str().unwrap(), "--data-dir", data.to_str().unwrap()])
+    };
+    export(&mixed).done();
+    // An interrupted export leaves the marker of a number that the next backup takes.
+    std::fs::write(mixed.join("saves/0000000002.export"), "").unwrap();
+    for (out, number) in [(&lone, 1), (&mixed, 2)] {
+        env.save(out);
+        let before = list_files(out);
+        let refusal = export(out).ended_with(1);
+        assert!(refusal.stderr_text().contains(&format!("holds backup {number}")), "{refusal}");
+        assert_eq!(list_files(out), before);
+    }
 }
 
 /// Starts a command and kills it as soon as it has begun to create a directory.

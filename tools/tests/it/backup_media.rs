@@ -96,12 +96,15 @@ fn an_erased_users_files_are_neither_restored_nor_saved_again() {
     send("bob", "carol", &forwarded);
     upload(&node, "bob", "bob's");
     assert_eq!(node.save(&backups)["media_files"], 4);
+    let exported = node.path("exported");
+    let export = || node.admin(&["export", "--format", "native", "--out", exported.to_str().unwrap()]);
+    export();
 
     node.admin(&["user", "erase", "alice"]);
     upload(&node, "alice", "later");
     assert_eq!(node.save(&backups)["media_files"], 3);
     restore(&node, "restored", "1").done();
     assert_eq!(contents(&node.path("restored")), ["bob's", "forwarded"]);
-    node.admin(&["export", "--format", "native", "--out", backups.to_str().unwrap()]);
-    assert_eq!(contents(&backups), ["bob's", "forwarded", "later"]);
+    export();
+    assert_eq!(contents(&exported), ["bob's", "forwarded", "later"]);
 }

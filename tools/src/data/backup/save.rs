@@ -1,7 +1,10 @@
 //! `skein backup save`: adds a consistent snapshot of a running cluster to a store.
 //!
-//! Invariant: a store does not pass from one cluster to another silently. An empty server's nightly saves would otherwise
-//! displace those of the server that it has replaced.
+//! Invariants:
+//!
+//! - A store does not pass from one cluster to another silently. An empty server's nightly saves would otherwise
+//!   displace those of the server that it has replaced.
+//! - An export never replaces a backup.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -70,7 +73,7 @@ pub(super) struct Args {
 pub enum Purpose {
     /// It joins the store's backups, with the log entries since the previous one if the node still has them.
     Backup { may_change_cluster: bool },
-    /// It replaces everything in the store.
+    /// It replaces the earlier export, and is refused if the store holds a backup.
     Export,
 }
 
@@ -125,11 +128,14 @@ pub fn save(
     globals: &GlobalOptions,
 ) -> Result<BackupRow, Failure> {
     let (lock, number) = Lock::for_save(store, options.limit)?;
+    let is_backup = options.purpose != Purpose::Export;
+    if !is_backup {
+        check_holds_only_exports(store)?;
+    }
     let mut catalog = Catalog::load(store)?;
     catalog.unreadable.iter().for_each(|one| eprintln!("skein: warning: {}", escape_controls(&one.why)));
     // In an S3 bucket, a concurrent backup with a higher number may have finished already.
     catalog.saves.retain(|save| save.save < number);
-    let is_backup = options.purpose != Purpose::Export;
     let snapshot = SnapshotOptions { every_shard: is_backup, limit: options.limit, can_restart: true };
     let (save, between, mut fetched) = export::read_snapshot(admin, globals, snapshot, |remote, sets| {
         let made = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
@@ -147,6 +153,7 @@ pub fn save(
         false => MediaStats::default(),
     };
     lock.require_held()?;
+    store.set_is_export(number, !is_backup)?;
     store.put(&save)?;
     catalog.saves.push(save.clone());
     if let Some(FetchOutcome::Missing(why)) = between {
@@ -157,6 +164,17 @@ pub fn save(
     }
     let points = points::range_added_by_newest(&catalog.saves);
     row(&save, fetched, media, points, if is_backup { "saved" } else { "exported" })
+}
+
+/// An export of a release before 0.5.0 cannot be told from a backup, so it counts as one.
+fn check_holds_only_exports(store: &Store) -> anyhow::Result<()> {
+    if let Some(backup) = store.numbers()?.into_iter().rfind(|save| !store.is_export(*save)) {
+        bail!(
+            "{store} holds backup {backup}, which an export would delete: export into another directory. If it is an \
+             export of a release before 0.5.0, remove the directory first"
+        );
+    }
+    Ok(())
 }
 
 /// Refuses or warns if the previous backup is of another cluster. A cluster that may have been restored or recovered from

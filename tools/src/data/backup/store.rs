@@ -6,6 +6,7 @@
 //! PATH/saves/0000000002.save                                               a backup's segments and last indexes
 //! PATH/entries/0000000002/00003.entries                                    shard 3's entries since the previous backup
 //! PATH/saves/0000000002.media, PATH/media/                                 media files: see the module `media`
+//! PATH/saves/0000000002.export                                             empty: save 2 is a native export
 //! PATH/saves/0000000002.started, PATH/saves/*.lease                        in a bucket: see the module `lock`
 //!
 //! save:  a line of JSON, then "blake3 " and the 64 hex digits of that line's BLAKE3, newline included
@@ -151,6 +152,23 @@ impl Store {
         self.publish(&backup_file_path(save.save))
     }
 
+    /// Whether a save is a native export, which the next one may replace.
+    pub(super) fn is_export(&self, save: u64) -> bool {
+        self.root.join(export_marker_path(save)).is_file()
+    }
+
+    /// Durably records whether the save that is about to be added is a native export. An interrupted export may have
+    /// left its marker under the same number. A bucket holds no exports.
+    pub(super) fn set_is_export(&self, save: u64, is_export: bool) -> anyhow::Result<()> {
+        if self.is_export(save) == is_export {
+            return Ok(());
+        }
+        let marker = self.root.join(export_marker_path(save));
+        let changed = if is_export { private::create(&marker).map(drop) } else { fs::remove_file(&marker) };
+        changed.with_context(|| format!("cannot write {}", marker.display()))?;
+        self.sync(BACKUP_METADATA_DIR)
+    }
+
     /// Lists the files directly in a directory, by name and size.
     pub(super) fn files(&self, dir: &str) -> anyhow::Result<Vec<(String, u64)>> {
         let files = match &self.bucket {
@@ -251,10 +269,14 @@ pub(super) fn backup_file_path(number: u64) -> String {
     format!("{BACKUP_METADATA_DIR}/{number:010}{BACKUP_FILE_SUFFIX}")
 }
 
+fn export_marker_path(save: u64) -> String {
+    format!("{BACKUP_METADATA_DIR}/{save:010}.export")
+}
+
 /// The number of the backup to which a file in `saves/`, or a directory in `entries/`, belongs.
 pub(super) fn number_of(name: &str) -> Option<u64> {
     let (number, suffix) = name.split_once('.').unwrap_or((name, ""));
-    number.parse().ok().filter(|_| ["", "save", "media", "started", "tmp"].contains(&suffix))
+    number.parse().ok().filter(|_| ["", "save", "media", "export", "started", "tmp"].contains(&suffix))
 }
 
 /// Whether a failure to read from a store means that a file is corrupt or missing, and not that the store is out of reach,
