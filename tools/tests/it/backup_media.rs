@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use skein_test_support::wait_for_blocking;
+
 use crate::support::test_node::{CommandOutput, TestNode, snapshot};
 
 pub const ALLOW: &str = "--allow-missing-media";
@@ -20,6 +22,14 @@ pub fn contents(dir: &Path) -> Vec<String> {
     let mut contents: Vec<_> = files.map(|(bytes, _)| String::from_utf8(bytes).unwrap()).collect();
     contents.sort();
     contents
+}
+
+/// Sends a file from alice to bob. Returns the message's conversation and seq_id.
+pub fn send_to_bob(node: &TestNode, content: &str) -> [String; 2] {
+    let media = upload(node, "alice", content);
+    let send = ["send", "--to", "bob", "--media", &media, "look", "--profile", "alice", "-o", "json"];
+    let sent = node.run(&send).done().json().remove(0);
+    [sent["conversation"].as_str().unwrap().to_owned(), sent["seq_id"].to_string()]
 }
 
 pub fn path_of(dir: &Path, content: &str) -> PathBuf {
@@ -107,4 +117,25 @@ fn an_erased_users_files_are_neither_restored_nor_saved_again() {
     assert_eq!(contents(&node.path("restored")), ["bob's", "forwarded"]);
     export();
     assert_eq!(contents(&exported), ["bob's", "forwarded", "later"]);
+}
+
+#[test]
+fn a_backup_has_an_erased_users_file_only_while_a_report_holds_it() {
+    let node = TestNode::new();
+    let backups = node.path("backups");
+    ["alice", "bob"].into_iter().for_each(|user| node.sign_in(user));
+    let [chat, seq] = send_to_bob(&node, "reported");
+    node.run(&["report", "message", &chat, &seq, "--reason", "illegal", "--profile", "bob"]).done();
+    let [chat, seq] = send_to_bob(&node, "merged");
+    node.run(&["message", "forward", &chat, &seq, "--to", "carol", "--profile", "bob"]).done();
+    assert_eq!(node.save(&backups)["media_files"], 2);
+
+    node.run(&["call", "account.delete", r#"{"password":"alice-demo","erase":true}"#, "--profile", "alice"]).done();
+    wait_for_blocking("the erasure to finish", || node.admin(&["user", "erase", "--status"]).is_empty());
+    assert_eq!(node.save(&backups)["media_files"], 1);
+    restore(&node, "held", "2").done();
+    assert_eq!(contents(&node.path("held")), ["reported"]);
+
+    // The first backup has no hold, so the erasure removes the report's copy, and the message from the forward.
+    assert_eq!(restore(&node, "before", "1").done().json()[0]["media_files"], 0);
 }

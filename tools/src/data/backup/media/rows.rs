@@ -1,18 +1,19 @@
 //! Finds the media files that a snapshot needs.
 //!
 //! Invariant: a file that an erased user uploaded before the erasure is left out, unless something that the erasure has
-//! spared refers to it, such as another user's forward. A running node's sweep comes to the same result.
+//! spared refers to it, such as another user's forward or an open report. A running node's sweep comes to the same result.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use logstore::SegmentSet;
 use logstore::id::{ConversationId, MediaId, NodeId, SeqId, TimeMs, UserId};
-use logstore::segment::{PageEnd, PageRequest, SealedBody, SealedRecord};
-use sequencer::state::{Key, MediaRow};
+use logstore::segment::{PageEnd, PageRequest, SealedRecord};
+use sequencer::state::{Key, MediaRow, ReportKey, ReportLog, ReportRow};
 use sequencer::store::Row;
 
 use super::content::Content;
+use crate::data::jsonl::removed::strip_erased_user_content;
 use crate::data::jsonl::{find_row, scan_state_table};
 
 /// Visits the files that were uploaded to a node's directory. `erased` gives the time of each user's latest erasure.
@@ -58,9 +59,7 @@ fn survives_erasure(
     for messages in std::iter::once(Ok(row.messages.clone())).chain(older) {
         for (conversation, seq) in messages? {
             if let Some(record) = find_record(sets, conversation, seq)?
-                && let SealedBody::Kept(body) = &record.body
-                && is_spared(record.sender, record.time)
-                && fanout::extras::media_of(record.kind, body).contains(&media)
+                && still_refers(sets, record, media, is_spared)?
             {
                 return Ok(true);
             }
@@ -70,6 +69,30 @@ fn survives_erasure(
     Ok(row.idle_since.min(row.until) > asked
         || row.avatars.iter().any(|avatar| avatar.since > asked)
         || row.sending.iter().any(|(message, since)| is_spared(message.sender, *since)))
+}
+
+/// Whether a message, or the report of a note, refers to the file once the erasures are applied.
+fn still_refers(
+    sets: &[Arc<SegmentSet>],
+    mut record: SealedRecord,
+    media: MediaId,
+    is_spared: impl Fn(UserId, TimeMs) -> bool,
+) -> anyhow::Result<bool> {
+    if record.conversation == ReportLog::conversation() {
+        let Some((number, _)) = record.body.kept().and_then(|body| ReportLog::decode_note(body)) else {
+            return Ok(false);
+        };
+        let row = find_row(sets, &Key::Reports(ReportKey::Report(number)))?;
+        let Some(Row::Reports(ReportRow::Report(report))) = row else { return Ok(false) };
+        let mut report = Arc::unwrap_or_clone(report);
+        report.erase(|author, written| !is_spared(author, written));
+        return Ok(report.keeps(media));
+    }
+    let time = record.time;
+    strip_erased_user_content(&mut record, |author| !is_spared(author, time));
+    let lists_file =
+        record.body.kept().is_some_and(|body| fanout::extras::media_of(record.kind, body).contains(&media));
+    Ok(lists_file && is_spared(record.sender, time))
 }
 
 /// Reads a page of the older messages that refer to a file.
