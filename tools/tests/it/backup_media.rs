@@ -139,3 +139,19 @@ fn a_backup_has_an_erased_users_file_only_while_a_report_holds_it() {
     // The first backup has no hold, so the erasure removes the report's copy, and the message from the forward.
     assert_eq!(restore(&node, "before", "1").done().json()[0]["media_files"], 0);
 }
+
+#[test]
+fn a_restore_refuses_a_media_directory_with_files_that_the_backup_does_not_know() {
+    let mut node = TestNode::new();
+    node.sign_in("alice");
+    upload(&node, "alice", "saved");
+    node.save(&node.path("backups"));
+    upload(&node, "alice", "later");
+    node.stop();
+    let (data, media, later) = (node.path("restored"), node.data().join("media"), path_of(&node.data(), "later"));
+    let target = ["--data-dir", data.to_str().unwrap(), "--media-dir", media.to_str().unwrap()];
+    let refusal = backup(&node, "restore", &target).ended_with(1).stderr_text();
+    assert!(refusal.contains(later.to_str().unwrap()) && refusal.contains("has 1 files"), "{refusal}");
+    std::fs::remove_file(later).unwrap();
+    assert_eq!(backup(&node, "restore", &target).done().json()[0]["media_files"], 1);
+}

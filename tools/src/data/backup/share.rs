@@ -62,6 +62,7 @@ pub(super) fn write(source: &Source, share: &Share, dir: &Path, media_dir: &Path
     let writer = ShareWriter { source, share, dir, disk, cache };
     writer.remove_leftovers()?;
     let snapshot = writer.snapshot()?;
+    media::check_has_no_orphans(&snapshot.sets, media_dir)?;
     let planted = writer.write_shards(&snapshot)?;
     let is_ours = |media| share.media_holder(media) == share.node;
     let media = media::restore(source, &snapshot.sets, is_ours, media_dir)?;

@@ -32,7 +32,7 @@ pub use content::Content;
 pub(super) use fetch::fetch;
 pub use folder::ExportFolder;
 pub(super) use list::remove as remove_list;
-pub(super) use restore::{RestoredMedia, restore};
+pub(super) use restore::{RestoredMedia, check_has_no_orphans, restore};
 
 /// Returns the id and the content of each file of an export, whose lines are valid.
 pub fn contents_of(files: &[FileLine]) -> Vec<(MediaId, Content)> {
