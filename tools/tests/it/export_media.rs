@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::backup_media::{ALLOW, contents, path_of, upload};
+use crate::backup_media::{ALLOW, contents, path_of, send_to_bob, upload};
 use crate::support::test_node::{CommandOutput, TestNode};
 
 /// Sends a file from alice to bob, and returns its id.
@@ -120,4 +120,22 @@ fn a_command_that_cannot_keep_a_file_fails_unless_that_is_allowed() {
     export(&node, out, &[ALLOW]).done();
     let data = node.data();
     node.run(&["export", "--format", "native", "--out", native, "--data-dir", data.to_str().unwrap()]).ended_with(5);
+}
+
+#[test]
+fn an_export_fails_while_it_leaves_out_the_file_of_an_open_report() {
+    let node = TestNode::new();
+    ["alice", "bob"].into_iter().for_each(|user| node.sign_in(user));
+    let [chat, seq] = send_to_bob(&node, "reported");
+    node.run(&["report", "message", &chat, &seq, "--reason", "illegal", "--profile", "bob"]).done();
+    let out = node.path("all.jsonl");
+    let out = out.to_str().unwrap();
+    export(&node, out, &[]).done();
+
+    node.run(&["message", "recall", &chat, &seq, "--profile", "alice"]).done();
+    assert!(export(&node, out, &[]).ended_with(5).stderr_text().contains("only open reports keep"));
+    export(&node, out, &[ALLOW]).done();
+    export(&node, out, &["--no-media"]).done();
+    node.admin(&["moderation", "resolve", "1", "dismissed"]);
+    export(&node, out, &[]).done();
 }

@@ -160,6 +160,11 @@ fn describe_missing(files: u64) -> Option<String> {
     (files > 0).then(|| format!("the export is written, but lacks {files} media files"))
 }
 
+fn describe_lost_evidence(files: u64) -> Option<String> {
+    describe_missing(files)
+        .map(|problem| format!("{problem} that only open reports keep (resolve those reports first)"))
+}
+
 fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
     ExportFolder::check_is_not_shared(&args.out)?;
     let mut printer = Printer::new(globals);
@@ -180,8 +185,9 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
         };
         Ok((written, remote.exported().shards.iter().map(position).collect()))
     })?;
-    let ExportTotals { end, bytes, files } = written;
+    let ExportTotals { end, bytes, files, lost_evidence } = written;
     let problem = write_files(&args, &files, globals)?;
+    let problem = problem.or_else(|| describe_lost_evidence(lost_evidence).filter(|_| !args.no_media));
     let summary = ExportSummary {
         path: args.out.display().to_string(),
         accounts: end.accounts,

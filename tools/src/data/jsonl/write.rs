@@ -48,6 +48,8 @@ pub struct ExportTotals {
     pub bytes: u64,
     /// The files whose bytes belong to the export.
     pub files: Vec<FileLine>,
+    /// The number of files that are left out although an open report keeps them.
+    pub lost_evidence: u64,
 }
 
 /// Writes all lines of an export and returns the totals. Calls the progress callback `step` once per line.
@@ -67,6 +69,7 @@ pub fn write(
         removed,
         hidden: HashSet::new(),
         used_files: UsedFiles::default(),
+        evidence: HashSet::new(),
         lines: HashingLineWriter::new(out),
         step,
     };
@@ -85,8 +88,8 @@ pub fn write(
     }
     writer.write_conversations()?;
     writer.write_records()?;
-    let files = writer.write_files()?;
-    Ok(ExportTotals { files, ..writer.lines.finish()? })
+    let (files, lost_evidence) = writer.write_files()?;
+    Ok(ExportTotals { files, lost_evidence, ..writer.lines.finish()? })
 }
 
 /// Returns the users of the conversations selected for export, or `None` if everything is being exported.
@@ -155,6 +158,8 @@ struct ExportWriter<'a, W> {
     /// The conversations that users cannot see, such as those whose import is unfinished or was aborted.
     hidden: HashSet<ConversationId>,
     used_files: UsedFiles,
+    /// The files that open reports keep.
+    evidence: HashSet<MediaId>,
     lines: HashingLineWriter<'a, W>,
     step: &'a mut dyn FnMut(),
 }
@@ -248,6 +253,8 @@ impl<W: Write> ExportWriter<'_, W> {
         for row in scan_state_table(self.sets, &Key::Reports(ReportKey::Report(0)))? {
             let (_, Row::Reports(ReportRow::Report(report))) = row? else { break };
             let report = self.removed.without_erased_words(Arc::unwrap_or_clone(report));
+            let shown = report.content.iter().flat_map(|copy| &copy.media).copied();
+            self.evidence.extend(shown.filter(|media| report.keeps(*media)));
             self.write_line(&Line::Report(ReportLine::of(report)))?;
         }
         Ok(())
@@ -348,17 +355,19 @@ impl<W: Write> ExportWriter<'_, W> {
         Ok(())
     }
 
-    fn write_files(&mut self) -> anyhow::Result<Vec<FileLine>> {
-        let mut files = Vec::new();
+    /// Also returns the number of files that only open reports keep, which get no line.
+    fn write_files(&mut self) -> anyhow::Result<(Vec<FileLine>, u64)> {
+        let (mut files, mut lost_evidence) = (Vec::new(), 0);
         for row in scan_state_table(self.sets, &Key::Media(MediaId(0)))? {
-            if let (Key::Media(media), Row::Media(row)) = row?
-                && let Some(file) = self.used_files.line_of(media, &row)
-            {
+            let (Key::Media(media), Row::Media(row)) = row? else { continue };
+            if let Some(file) = self.used_files.line_of(media, &row) {
                 self.write_line(&Line::File(file.clone()))?;
                 files.push(file);
+            } else if row.is_there() && self.evidence.contains(&media) {
+                lost_evidence += 1;
             }
         }
-        Ok(files)
+        Ok((files, lost_evidence))
     }
 
     fn is_conversation_selected(&self, conversation: ConversationId) -> bool {
