@@ -139,3 +139,18 @@ fn an_export_fails_while_it_leaves_out_the_file_of_an_open_report() {
     node.admin(&["moderation", "resolve", "1", "dismissed"]);
     export(&node, out, &[]).done();
 }
+
+#[test]
+fn an_export_of_an_unknown_conversation_or_onto_a_link_changes_nothing() {
+    let node = TestNode::new();
+    node.sign_in("alice");
+    send_file(&node, "kept");
+    let (lines, out, link) = (node.export("all.jsonl"), node.path("all.jsonl"), node.path("link"));
+    let unknown = ["--conversation", "80000000000000000000000000000077"];
+    assert!(export(&node, out.to_str().unwrap(), &unknown).ended_with(1).stderr_text().contains("no conversation"));
+    std::os::unix::fs::symlink(&out, &link).unwrap();
+    assert!(export(&node, link.to_str().unwrap(), &[]).ended_with(1).stderr_text().contains("not a regular file"));
+    assert!(link.is_symlink());
+    assert_eq!(std::fs::read(out).unwrap(), lines);
+    assert_eq!(contents(&node.path("all.jsonl.files")), ["kept"]);
+}

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{Context, anyhow, ensure};
 use clap::{Args as ClapArgs, ValueEnum};
 use hashbrown::HashSet;
 use logstore::SegmentSet;
@@ -166,6 +166,7 @@ fn describe_lost_evidence(files: u64) -> Option<String> {
 }
 
 fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
+    check_is_replaceable(&args.out)?;
     ExportFolder::check_is_not_shared(&args.out)?;
     let mut printer = Printer::new(globals);
     let selection = match args.conversations.is_empty() {
@@ -204,6 +205,17 @@ fn export_jsonl(args: Args, globals: &GlobalOptions) -> Outcome {
         printer.one(&summary)?;
     }
     args.missing.report(problem)
+}
+
+/// The export is renamed to `out`, which would replace a link, a pipe or a device instead of writing to it.
+fn check_is_replaceable(out: &Path) -> anyhow::Result<()> {
+    let is_special = out != Path::new("-") && out.symlink_metadata().is_ok_and(|found| !found.is_file());
+    ensure!(
+        !is_special,
+        "{} is not a regular file: give a file's own path, or `--out -` for standard output",
+        out.display()
+    );
+    Ok(())
 }
 
 /// Puts the bytes of the export's files into its folder. Returns the problem if some are missing.

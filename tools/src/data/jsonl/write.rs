@@ -59,6 +59,7 @@ pub fn write(
     out: &mut impl Write,
     step: &mut dyn FnMut(),
 ) -> anyhow::Result<ExportTotals> {
+    check_selection(sets, selection)?;
     let users = selected_users(sets, selection)?;
     let mut removed = collect_pending_erasures(sets)?;
     collect_paged_recalls(sets, &mut removed)?;
@@ -90,6 +91,17 @@ pub fn write(
     writer.write_records()?;
     let (files, lost_evidence) = writer.write_files()?;
     Ok(ExportTotals { files, lost_evidence, ..writer.lines.finish()? })
+}
+
+/// Fails if a selected conversation would not be in the export.
+fn check_selection(sets: &[Arc<SegmentSet>], selection: &ExportScope) -> anyhow::Result<()> {
+    let ExportScope::Some(conversations) = selection else { return Ok(()) };
+    for &id in conversations {
+        let row = find_row(sets, &Key::Conversation(id))?;
+        let exists = matches!(row, Some(Row::Conversation(row)) if Conversation::of(id, &row).is_some());
+        anyhow::ensure!(exists, "there is no conversation {:032x}", id.0);
+    }
+    Ok(())
 }
 
 /// Returns the users of the conversations selected for export, or `None` if everything is being exported.
