@@ -2,6 +2,7 @@
 
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
+use logstore::id::MediaId;
 
 use crate::node::Sequencer;
 use crate::state::Erasure;
@@ -11,6 +12,10 @@ pub trait MediaFiles: Send + Sync {
     /// Deletes an erased user's files from every node, and returns whether none is left. It is called at the leader of
     /// the user's shard, once that shard's replicas are clean, until it succeeds.
     fn erase(&self, erasure: Erasure) -> BoxFuture<'static, bool>;
+
+    /// Deletes those of the files `attached` to erased messages that other users have uploaded and nothing refers to any
+    /// more. Returns whether none of them is left. It is called until it succeeds.
+    fn release(&self, erasure: Erasure, attached: Vec<MediaId>) -> BoxFuture<'static, bool>;
 
     /// Verifies this node's files, one for each item, and repairs the corrupt ones.
     fn scrub(&self) -> BoxStream<'static, ScrubbedFile>;

@@ -5,10 +5,12 @@
 //! the shard.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use logstore::id::{ConversationId, LogIndex, SegmentOrdinal, SeqId, UserId};
-use logstore::segment::{Item, SealedRecord};
+use logstore::id::{ConversationId, LogIndex, MediaId, SegmentOrdinal, SeqId, UserId};
+use logstore::segment::{Item, SealedRecord, Segment};
 use logstore::{RecordKind, SegmentSet};
+use skein_model::extras;
 
 use super::body::{CopiedText, CopiedTextOrigin, erasable_texts, find_copied_texts, original_text_hash};
 use crate::redaction::Erased;
@@ -26,6 +28,32 @@ pub(crate) struct SearchResults {
     /// The affected state rows, with all redactions in `steps` applied. This assumes that the segments hold the shard's
     /// whole state.
     pub(crate) rows: BTreeMap<Key, Row>,
+    pub(crate) attachments: Attachments,
+}
+
+/// The media files that the erased messages of each user refer to.
+#[derive(Default)]
+pub(crate) struct Attachments(pub(crate) BTreeMap<UserId, BTreeSet<MediaId>>);
+
+impl Attachments {
+    /// Adds the files of a segment that the search has not read. Reads the segment's file.
+    pub(crate) fn add_segment(&mut self, segment: &Arc<Segment>, erased: &Erased) -> Result<()> {
+        for item in segment.items() {
+            if let Item::Record(record) = item?
+                && !record.kind.is_made()
+                && erased.get(&record.sender).is_some_and(|erased| record.index <= erased.upto)
+            {
+                self.add(&record);
+            }
+        }
+        Ok(())
+    }
+
+    fn add(&mut self, record: &SealedRecord) {
+        for media in record.body.kept().into_iter().flat_map(|body| extras::media_of(record.kind, body)) {
+            self.0.entry(record.sender).or_default().insert(media);
+        }
+    }
 }
 
 /// Searches all segments for copies of the erased users' text. Reads files; ends early with
@@ -39,6 +67,7 @@ pub(crate) fn search(set: &SegmentSet, erased: &Erased, should_continue: &dyn Fn
         sent: BTreeSet::new(),
         steps: BTreeSet::new(),
         rows: BTreeMap::new(),
+        attachments: Attachments::default(),
     };
     search.visit_rows(|key| !matches!(key, Key::Changes(..)), CopiedTextSearch::check_row_authors)?;
     // Scan the reaction counts in a second pass: which reactions remain is known only after the first pass has removed
@@ -52,7 +81,7 @@ pub(crate) fn search(set: &SegmentSet, erased: &Erased, should_continue: &dyn Fn
             }
         }
     }
-    Ok(SearchResults { steps: search.steps.into_iter().collect(), rows: search.rows })
+    Ok(SearchResults { steps: search.steps.into_iter().collect(), rows: search.rows, attachments: search.attachments })
 }
 
 struct CopiedTextSearch<'a> {
@@ -68,6 +97,7 @@ struct CopiedTextSearch<'a> {
     /// The state rows that the redactions (removals of an erased user's text) found so far have changed, with their new
     /// values.
     rows: BTreeMap<Key, Row>,
+    attachments: Attachments,
 }
 
 impl CopiedTextSearch<'_> {
@@ -136,6 +166,7 @@ impl CopiedTextSearch<'_> {
     fn check_record(&mut self, record: &SealedRecord) -> Result<()> {
         if !record.kind.is_made() && self.is_erased(record.sender, record.index) {
             self.sent.insert((record.conversation, record.seq));
+            self.attachments.add(record);
             return Ok(());
         }
         let Some(body) = record.body.kept() else { return Ok(()) };

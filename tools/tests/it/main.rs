@@ -28,6 +28,7 @@ mod input_encodings;
 mod ipconf;
 mod live_import;
 mod log;
+mod media_upkeep;
 mod module_cycles;
 mod plan;
 mod removal;

@@ -4,12 +4,13 @@
 //!
 //! - A file that the user uploaded before the erasure is deleted, unless something that the erasure spares refers to
 //!   it, such as another user's forward.
+//! - So is another user's file, if an erased message was the last to refer to it.
 //! - A file counts as spared only after the other shards have finished the erasure. Until then, one of them may still
 //!   show it as a group's avatar.
 
-use futures::future::try_join_all;
+use futures::future::{join_all, try_join_all};
 use logstore::id::{ConversationId, MediaId, TimeMs, UserId};
-use sequencer::state::{Erasure, MediaRow, ReportedContent, StateView};
+use sequencer::state::{Erasure, MediaRow, ReportLog, ReportedContent, StateView};
 
 use super::{Media, stored_media_row};
 use crate::all_shards::on_all_shards;
@@ -39,6 +40,52 @@ impl Media {
             next = last.filter(|last| last.home() == home);
         }
         Ok(!has_spared || are_others_done?)
+    }
+
+    /// Deletes from every node those of the files `attached` to erased messages that other users have uploaded, and that
+    /// nothing else refers to.
+    pub async fn erase_forwarded_files(&self, erasure: Erasure, attached: &[MediaId]) -> Result<(), RequestError> {
+        // A failure does not keep the other files from being marked for deletion, which ends access to them.
+        let mut outcome = Ok(());
+        for some in attached.chunks(CONCURRENT_FILES) {
+            let erasing = Vec::from_iter(some.iter().map(|media| self.erase_forwarded_file(*media, erasure)));
+            outcome = join_all(erasing).await.into_iter().fold(outcome, Result::and);
+        }
+        outcome
+    }
+
+    async fn erase_forwarded_file(&self, media: MediaId, erasure: Erasure) -> Result<(), RequestError> {
+        let shard = self.core.sequencer.owner_of_media(media);
+        let (row, now) = shard.read_linearizable(|state| (state.media(media).cloned(), state.confirmed_time())).await?;
+        let Some(row) = row.filter(|row| row.owner != erasure.user) else { return Ok(()) };
+        if row.is_there() {
+            let is_spared = row.is_idle()
+                || self.has_spared_message(media, &row, now, erasure).await?
+                || self.release_unless_spared(media, row, now, erasure).await?;
+            if is_spared {
+                return Ok(());
+            }
+        }
+        self.remove_everywhere(media).await
+    }
+
+    /// Stops at the first such message, so that a sticker does not cost a read for each time that it was sent.
+    async fn has_spared_message(
+        &self,
+        media: MediaId,
+        row: &MediaRow,
+        now: TimeMs,
+        erasure: Erasure,
+    ) -> Result<bool, RequestError> {
+        for &message in &row.messages {
+            let one = MediaRow { messages: vec![message], ..MediaRow::default() };
+            if message.0 != ReportLog::conversation()
+                && self.find_stale_references(media, &one, now, Some(erasure)).await?.is_empty()
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Returns whether the erasure covers the file, but a reference keeps it.

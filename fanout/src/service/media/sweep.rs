@@ -174,7 +174,7 @@ impl Media {
     }
 
     /// Settles a file's references, and returns the command that releases the stale ones, if one is needed. The command
-    /// marks the file for deletion if none remains. With the `erasure` of its owner, a file gets no grace period.
+    /// marks the file for deletion if none remains. With an `erasure`, a file gets no grace period.
     pub(super) async fn plan_release(
         &self,
         media: MediaId,

@@ -41,6 +41,19 @@ impl MediaFiles for Upkeep {
         erasing.boxed()
     }
 
+    fn release(&self, erasure: Erasure, attached: Vec<MediaId>) -> BoxFuture<'static, bool> {
+        let service = self.0.upgrade().map(|files| files.service.clone());
+        let releasing = async move {
+            let Some(service) = service else { return false };
+            let released = service.erase_forwarded_files(erasure, &attached).await;
+            if let Err(fault) = &released {
+                tracing::info!(%fault, user = erasure.user.0, "cannot delete the files of erased forwards; will retry");
+            }
+            released.is_ok()
+        };
+        releasing.boxed()
+    }
+
     fn scrub(&self) -> BoxStream<'static, ScrubbedFile> {
         let next = |(files, mut scrub): (Weak<Files>, Scrub)| async move {
             let scrubbed = files.upgrade()?.scrub_next(&mut scrub).await?;

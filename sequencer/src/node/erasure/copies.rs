@@ -4,8 +4,6 @@
 //! erasure. A replica whose segments record `Searched` therefore also has all the other steps. A new leader that does
 //! not find `Searched` searches again.
 
-use std::collections::BTreeMap;
-
 use logstore::id::{LogIndex, SegmentOrdinal};
 use tokio::sync::Notify;
 
@@ -21,22 +19,28 @@ use crate::{Command, Level, Redaction, Result};
 /// Searches the shards that this node leads for copies of erased text, one shard at a time. A new search starts each
 /// time the `Notify` named `asked` is signalled.
 pub(super) async fn run_erased_copy_search_loop(replicas: &HostedReplicas, asked: &Notify) {
-    let mut searched_upto = BTreeMap::new();
     loop {
         asked.notified().await;
-        for shard in replicas.running().iter().filter(|shard| shard.leads()) {
-            let upto: &mut LogIndex = searched_upto.entry(shard.id()).or_default();
-            let mut new = erasures_needing_copied_text_removal(shard);
-            new.retain(|erasure| erasure.upto > *upto);
-            let Some(newest) = new.iter().map(|erasure| erasure.upto).max() else { continue };
-            match search_and_propose_redactions(shard, new, newest).await {
-                Ok(()) => *upto = newest,
-                Err(error) => {
-                    tracing::warn!(shard = shard.id().0, %error, "cannot search for copies of erased text; will retry")
-                }
-            }
+        for shard in replicas.running() {
+            let done_upto = if shard.leads() { search_for_new_erasures(&shard).await } else { LogIndex(u64::MAX) };
+            shard.core.sealing().erasure().release_segments(done_upto);
         }
     }
+}
+
+/// Returns the log index of the newest erasure for which a search has ended, even if it has failed.
+async fn search_for_new_erasures(shard: &Shard) -> LogIndex {
+    let progress = shard.core.sealing().erasure();
+    let (upto, mut new) = (progress.searched_upto(), erasures_needing_copied_text_removal(shard));
+    new.retain(|erasure| erasure.upto > upto);
+    let Some(newest) = new.iter().map(|erasure| erasure.upto).max() else { return upto };
+    match search_and_propose_redactions(shard, new, newest).await {
+        Ok(()) => progress.record_searched_upto(newest),
+        Err(error) => {
+            tracing::warn!(shard = shard.id().0, %error, "cannot search for copies of erased text; will retry")
+        }
+    }
+    newest
 }
 
 /// Waits until the search for copies of erased users' text is complete and its results are in published segments. Only
@@ -82,12 +86,26 @@ async fn search_and_propose_redactions(shard: &Shard, erasures: Vec<Erasure>, ne
         return Ok(());
     }
     let ends: Vec<_> = erased.iter().map(|(&user, erased)| Redaction::Searched { user, upto: erased.upto }).collect();
-    let (core, set) = (shard.core.clone(), shard.read(|_, records| records.sealed().clone()));
-    let mut steps = run_blocking(shard.id(), move || Ok(search(&set, &erased, &|| !core.is_stopped())?.steps)).await?;
+    let mut steps = search_segments(shard, erased).await?;
     // Uploads to key logs cannot be removed below format level 12. They expire after the upgrade.
     let level = shard.level();
     steps.retain(|step| level >= Level::TWELFTH || !matches!(step, Redaction::Row { key: Key::KeyLog(..), .. }));
     propose_redactions(shard, &steps).await?;
     propose_redactions(shard, &ends).await?;
     execute_on_shard(shard, Command::Seal).await.map(drop)
+}
+
+/// Returns the redactions, and records the media files of the erased messages for the step `media`.
+async fn search_segments(shard: &Shard, erased: Erased) -> Result<Vec<Redaction>> {
+    let (core, set) = (shard.core.clone(), shard.read(|_, records| records.sealed().clone()));
+    let progress = shard.core.sealing().erasure();
+    let replaced = progress.replaced_segments(set.segments());
+    let searching = run_blocking(shard.id(), move || {
+        let mut found = search(&set, &erased, &|| !core.is_stopped())?;
+        replaced.iter().try_for_each(|segment| found.attachments.add_segment(segment, &erased))?;
+        Ok((found.steps, found.attachments.0))
+    });
+    let (steps, attachments) = searching.await?;
+    progress.add_attachments(attachments, &erasures_needing_copied_text_removal(shard));
+    Ok(steps)
 }

@@ -1,7 +1,9 @@
-//! The last step of an erasure on the shard of the user's account: their media files leave every node.
+//! The last step of an erasure: media files leave every node. The shard of the user's account deletes their uploads, and
+//! the shard of each erased message deletes the files of other users that the message was the last to refer to.
 //!
-//! Invariant: the step begins once every replica is clean, so the user's profile no longer refers to an avatar. Only the
-//! leader knows that it is done, and a new leader repeats it.
+//! Invariant: the deletion of uploads begins once every replica is clean, so the user's profile no longer refers to an
+//! avatar. Only the leader knows that it is done, and a new leader repeats it. The files of the erased messages are known
+//! only to the replica that has searched for them. If it stops first, the media sweep deletes them.
 
 use std::time::Duration;
 
@@ -10,30 +12,24 @@ use tokio::sync::Notify;
 
 use crate::node::host::replicas::HostedReplicas;
 use crate::node::maintenance::Maintenance;
-use crate::runtime;
 use crate::shard::Shard;
 use crate::state::Erasure;
+use crate::{MediaFiles, runtime};
 
 /// The pause after an attempt that has left files behind, usually because a node is down.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Deletes the files that the erasures of the shards which this node leads wait for, each time `asked` is signalled.
+/// Deletes the files that the erasures of this node's shards wait for, each time `asked` is signalled.
 pub(super) async fn run(replicas: &HostedReplicas, maintenance: &Maintenance, asked: &Notify) {
     loop {
         asked.notified().await;
         let Some(files) = maintenance.media.get() else { continue };
         let mut is_done = true;
-        for shard in replicas.running().iter().filter(|shard| shard.leads()) {
+        for shard in replicas.running() {
             let listed = shard.read(|state, _| state.erasures().list().to_vec());
-            let is_due = |erasure: &&Erasure| is_pending(shard, erasure) && shard.replicas_pending(erasure).is_empty();
-            for erasure in listed.iter().filter(is_due) {
-                let progress = shard.core.sealing().erasure();
-                progress.set_stage("media");
-                if files.erase(*erasure).await {
-                    progress.record_media_erased(*erasure, &listed);
-                } else {
-                    is_done = false;
-                }
+            for erasure in &listed {
+                is_done &= release_attachments(&**files, &shard, erasure).await;
+                is_done &= erase_uploads(&**files, &shard, erasure, &listed).await;
             }
         }
         if !is_done {
@@ -42,8 +38,40 @@ pub(super) async fn run(replicas: &HostedReplicas, maintenance: &Maintenance, as
     }
 }
 
-/// Whether the shard has the rows of the erased user's files, and the files may still exist.
+/// Returns false if the attempt has failed.
+async fn release_attachments(files: &dyn MediaFiles, shard: &Shard, erasure: &Erasure) -> bool {
+    let progress = shard.core.sealing().erasure();
+    let attached = progress.attachments_of(erasure.user);
+    if !attached.is_empty() && !files.release(*erasure, attached.clone()).await {
+        return false;
+    }
+    progress.forget_attachments(erasure.user, &attached);
+    true
+}
+
+/// Returns false if the attempt has failed.
+async fn erase_uploads(files: &dyn MediaFiles, shard: &Shard, erasure: &Erasure, listed: &[Erasure]) -> bool {
+    if !shard.leads() || !is_pending(shard, erasure) || !shard.replicas_pending(erasure).is_empty() {
+        return true;
+    }
+    let progress = shard.core.sealing().erasure();
+    progress.set_stage("media");
+    if may_have_uploads(shard, erasure) {
+        if !files.erase(*erasure).await {
+            return false;
+        }
+        progress.record_media_erased(*erasure, listed);
+    }
+    true
+}
+
+/// Whether files that this shard must delete for the erasure may still exist.
 pub(super) fn is_pending(shard: &Shard, erasure: &Erasure) -> bool {
+    may_have_uploads(shard, erasure) || !shard.core.sealing().erasure().attachments_of(erasure.user).is_empty()
+}
+
+/// Whether the shard has the rows of the erased user's files, and the files may still exist.
+fn may_have_uploads(shard: &Shard, erasure: &Erasure) -> bool {
     shard.read(|state, _| state.owns(ConversationId::system(erasure.user)))
         && !shard.core.sealing().erasure().has_erased_media(erasure)
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!   the leader (`copies`)      from level 2: finds copies of the user's words and logs their redaction
 //!   every replica (`clean`)    sealed --> copies found --> segments rewritten --> store removed --> journal zeroed
-//!   the leader (`media`)       on the user's own shard: has their media files deleted
+//!   the leader (`media`)       has the user's media files deleted, and those that only their messages kept
 //!   the leader (`confirm`)     asks all members until each is clean --> Erased: no longer listed
 //! ```
 //!

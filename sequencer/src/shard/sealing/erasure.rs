@@ -4,11 +4,14 @@
 //! checked. It is reset when segments from another replica are installed.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use logstore::id::{LogIndex, NodeId};
+use logstore::id::{LogIndex, MediaId, NodeId, UserId};
+use logstore::segment::Segment;
 use parking_lot::Mutex;
 
 use super::compaction::drops::CleanSegments;
+use crate::Level;
 use crate::raft::transport::PendingReason;
 use crate::shard::Shard;
 use crate::shard::core::ShardCore;
@@ -42,6 +45,12 @@ struct ErasureState {
     holders: Option<BTreeSet<NodeId>>,
     /// The erasures for which this replica has seen the user's media files deleted.
     media_erased: Vec<Erasure>,
+    /// The log index up to which this replica, as the leader, has searched for copies of erased text.
+    searched_upto: LogIndex,
+    /// The segments that a search has yet to read, each with the log index of the newest erasure that needs it.
+    held: Vec<(Arc<Segment>, LogIndex)>,
+    /// The media files of each user's erased messages that may have lost their last reference.
+    attachments: BTreeMap<UserId, BTreeSet<MediaId>>,
 }
 
 impl ErasureProgress {
@@ -107,6 +116,56 @@ impl ErasureProgress {
         self.0.lock().media_erased.contains(erasure)
     }
 
+    pub(crate) fn searched_upto(&self) -> LogIndex {
+        self.0.lock().searched_upto
+    }
+
+    pub(crate) fn record_searched_upto(&self, upto: LogIndex) {
+        self.0.lock().searched_upto = upto;
+    }
+
+    fn hold_segments(&self, segments: &[Arc<Segment>], newest: LogIndex) {
+        let mut known = self.0.lock();
+        if newest > known.searched_upto {
+            known.held.retain(|(held, _)| !segments.iter().any(|segment| Arc::ptr_eq(segment, held)));
+            known.held.extend(segments.iter().map(|segment| (segment.clone(), newest)));
+        }
+    }
+
+    /// The held segments that are not among the `current` ones.
+    pub(crate) fn replaced_segments(&self, current: &[Arc<Segment>]) -> Vec<Arc<Segment>> {
+        let mut held = Vec::from_iter(self.0.lock().held.iter().map(|(segment, _)| segment.clone()));
+        held.retain(|held| !current.iter().any(|segment| Arc::ptr_eq(segment, held)));
+        held
+    }
+
+    /// Releases the segments that are held only for the erasures up to log index `upto`.
+    pub(crate) fn release_segments(&self, upto: LogIndex) {
+        // Dropping a replaced segment deletes its file, which must not happen under the lock.
+        let released = Vec::from_iter(self.0.lock().held.extract_if(.., |(_, newest)| *newest <= upto));
+        drop(released);
+    }
+
+    /// Adds the files that a search has `found`, and forgets those of the erasures that are no longer `listed`.
+    pub(crate) fn add_attachments(&self, found: BTreeMap<UserId, BTreeSet<MediaId>>, listed: &[Erasure]) {
+        let mut known = self.0.lock();
+        for (user, files) in found {
+            known.attachments.entry(user).or_default().extend(files);
+        }
+        known.attachments.retain(|user, _| listed.iter().any(|erasure| erasure.user == *user));
+    }
+
+    pub(crate) fn attachments_of(&self, user: UserId) -> Vec<MediaId> {
+        self.0.lock().attachments.get(&user).into_iter().flatten().copied().collect()
+    }
+
+    /// Forgets the files in `released`, which is sorted.
+    pub(crate) fn forget_attachments(&self, user: UserId, released: &[MediaId]) {
+        if let Some(files) = self.0.lock().attachments.get_mut(&user) {
+            files.retain(|media| released.binary_search(media).is_err());
+        }
+    }
+
     fn pending_replicas(&self, here: NodeId, members: &[NodeId], upto: LogIndex) -> Vec<PendingReplica> {
         let known = self.0.lock();
         let pending = |&node: &NodeId| {
@@ -127,6 +186,18 @@ impl Shard {
     pub fn replicas_pending(&self, erasure: &Erasure) -> Vec<PendingReplica> {
         let Some(group) = &self.group else { return Vec::new() };
         self.core.sealing().erasure().pending_replicas(group.node(), &self.nodes_that_may_hold_data(), erasure.upto)
+    }
+
+    /// Keeps the present segments until the leader has searched them for the pending erasures. A compaction drops the
+    /// bodies of erased messages, and nothing else names their media files.
+    pub(super) fn hold_segments_for_search(&self) {
+        let (newest, set) = self.read(|state, records| {
+            let newest = state.erasures().list().iter().map(|erasure| erasure.upto).max();
+            (newest.filter(|_| state.level() >= Level::SECOND), records.sealed().clone())
+        });
+        if let Some(newest) = newest {
+            self.core.sealing().erasure().hold_segments(set.segments(), newest);
+        }
     }
 
     /// The nodes that must confirm an erasure, ascending.

@@ -61,7 +61,11 @@ pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
         }
         // An operator's request is known only to the replica that received it, which forwards its proposals.
         if (shard.leads() || shard.core.sealing().is_compacting()) && !shard.is_retired() {
-            for command in next_compaction_commands(&shard, &mut rewrites, &when).await {
+            let commands = next_compaction_commands(&shard, &mut rewrites, &when).await;
+            if !commands.is_empty() {
+                shard.hold_segments_for_search();
+            }
+            for command in commands {
                 propose_compaction(&shard, command).await;
             }
         }
