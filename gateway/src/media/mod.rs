@@ -47,7 +47,7 @@ pub(crate) use call::{
 };
 pub(crate) use directory::UploadError;
 pub use directory::stored_path;
-pub(crate) use files::Files;
+pub(crate) use files::{Files, Upkeep};
 pub(crate) use nodes::{Nodes, Peer, Peers, StoreKind};
 pub(crate) use read_ahead::{ReadAhead, ReadAheadBudget};
 pub(crate) use signed_url::{SignedUrlParams, UrlKey, content_disposition};

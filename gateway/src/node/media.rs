@@ -13,7 +13,7 @@ use super::http_server::HttpServer;
 use crate::backend::link::FilePeers;
 use crate::backend::local::about::NodeInfo;
 use crate::config::Config;
-use crate::media::{self, Files, Nodes, StoreKind, UrlKey};
+use crate::media::{self, Files, Nodes, StoreKind, Upkeep, UrlKey};
 
 /// Interval at which a node checks whether its files have moved to S3, or have got their first copies.
 const FILES_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,10 +36,14 @@ pub(super) fn start_media_store(
                 "correct [media] in the configuration, or set media.store = \"off\"",
             )
         })?;
-    let Some(store) = opened else { return Ok(None) };
+    let attach = |files| sequencer.attach_media(Box::new(Upkeep { service: Arc::downgrade(&services.media), files }));
+    let Some(store) = opened else {
+        attach(Weak::new());
+        return Ok(None);
+    };
     services.media.keep_by(media::policy(config, store.clone()));
     let files = Files::new(store, services.media.clone());
-    sequencer.attach_media(files.upkeep());
+    attach(Arc::downgrade(&files));
     http.spawn_until_closed(Files::remove_strays_every(Arc::downgrade(&files), config.media.sweep_every.0));
     http.spawn_until_closed(Files::watch_bucket(Arc::downgrade(&files)));
     if !sequencer.nodes().is_empty() {

@@ -52,7 +52,7 @@ use crate::backend::link::LinkServer;
 use crate::backend::local::about::NodeInfo;
 use crate::backend::local::{LocalCore, auditor, call_access, last_backup};
 use crate::backend::settings::Settings;
-use crate::config::{Config, MediaStoreName, MemoryPlan, RoleName};
+use crate::config::{Config, MemoryPlan, RoleName};
 use crate::edge::http::StatusPage;
 use crate::edge::session::Gateway;
 
@@ -618,7 +618,8 @@ fn sequencer_options(config: &Config, identity: &Identity) -> SequencerOptions {
         keeps_sealed: config.journal.keep_for_backups,
         merge_inputs: of.merge_inputs,
         drop_within: of.drop_within.0,
-        has_media: config.media.store != MediaStoreName::Off,
+        // Files stay in a store that is turned off.
+        has_media: true,
         row_cache_bytes: of.row_cache_bytes.0,
         block_cache_bytes: of.block_cache_bytes.0,
     }

@@ -9,6 +9,9 @@ use crate::state::Erasure;
 
 /// A node's media files.
 pub trait MediaFiles: Send + Sync {
+    /// Whether the node has a media store. Without one, it can only find out that a user has no files.
+    fn has_store(&self) -> bool;
+
     /// Deletes an erased user's files from every node, and returns whether none is left. It is called at the leader of
     /// the user's shard, once that shard's replicas are clean, until it succeeds.
     fn erase(&self, erasure: Erasure) -> BoxFuture<'static, bool>;

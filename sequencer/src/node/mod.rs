@@ -76,7 +76,7 @@ pub struct SequencerOptions {
     /// The maximum time for which the bodies of trimmed or recalled messages stay in segment files. If no merge has
     /// removed them by then, the segments are rewritten.
     pub drop_within: Duration,
-    /// Whether the node keeps media files. An erasure then waits for [`Sequencer::attach_media`], and for their deletion.
+    /// Whether media files may exist. An erasure then waits for [`Sequencer::attach_media`], and for their deletion.
     pub has_media: bool,
     /// Bytes of state rows from segment files that are cached in memory, across all shards.
     pub row_cache_bytes: u64,

@@ -1,5 +1,7 @@
 //! Media files leave the disk when nothing keeps them, and their loss is reported.
 
+use skein_test_support::wait_for_blocking;
+
 use crate::backup_media::{contents, upload};
 use crate::support::test_node::TestNode;
 
@@ -23,4 +25,28 @@ fn an_erasure_deletes_the_files_that_only_its_forwards_kept() {
     assert_eq!(contents(&node.data()), ["duck", "swan"]);
     node.admin(&["user", "erase", "bob"]);
     assert_eq!(contents(&node.data()), ["swan"]);
+}
+
+#[test]
+fn an_erasure_waits_for_a_store_that_is_off_only_if_the_user_has_files() {
+    let node = TestNode::new();
+    ["alice", "bob"].into_iter().for_each(|user| node.sign_in(user));
+    send(&node, "alice", "bob", &upload(&node, "alice", "duck"));
+    let restart = |node: TestNode, args: &[&str]| {
+        let mut node = node.with_server_args(args);
+        node.stop();
+        node.start();
+        node
+    };
+    let node = restart(node, &["--set=media.store=off"]);
+    assert_eq!(node.admin(&["user", "erase", "bob"])[0]["done"], true);
+    node.admin(&["user", "erase", "alice", "--no-wait"]);
+    let pending = |node: &TestNode| node.admin(&["user", "erase", "--status"]);
+    let waits_for_store = || pending(&node).iter().any(|shard| shard["waits_for"] == "media_store_off");
+    wait_for_blocking("the erasure to wait for the store", waits_for_store);
+    assert_eq!(contents(&node.data()), ["duck"]);
+
+    let node = restart(node, &[]);
+    wait_for_blocking("the erasure to finish", || pending(&node).is_empty());
+    assert!(contents(&node.data()).is_empty());
 }

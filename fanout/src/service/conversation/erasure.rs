@@ -24,7 +24,7 @@ use crate::query::{self, Answer, Query, QueryKind};
 use crate::service::{ServiceContext, is_user_id, no_such_user};
 
 /// The names of the cleanup steps, as [`Shard::erasing_waits_for`] returns them.
-const STAGES: [&str; 6] = ["seal", "copies", "segments", "journal", "replicas", "media"];
+const STAGES: [&str; 8] = ["seal", "copies", "segments", "search", "journal", "replicas", "media", "media_store_off"];
 
 /// An erasure that is still in progress on one shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

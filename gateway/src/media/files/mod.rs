@@ -41,6 +41,7 @@ use sequencer::Sequencer;
 use sequencer::state::MediaRow;
 
 use self::catch_up::CatchUp;
+pub(crate) use self::upkeep::Upkeep;
 use super::call::{Action, Chunks, FileCall, FileReply, FileResult, SignedFiles, no_such_media, unavailable};
 use super::node_store::NodeStore;
 use crate::wire::proto::MediaMove;

@@ -2,11 +2,12 @@
 //!
 //! Invariant: a corrupt file is replaced only by a verified copy, and is never just deleted.
 
+use std::sync::Weak;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
 
 use fanout::RequestError;
 use fanout::media_store::MediaStore;
+use fanout::service::Media;
 use futures::future::{BoxFuture, join, join_all};
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, stream};
@@ -19,7 +20,12 @@ use super::scan::Scan;
 use crate::media::call::{Action, FileCall, unavailable};
 use crate::media::node_store::bucket_error;
 
-struct Upkeep(Weak<Files>);
+/// The interface through which the sequencer's scrubs and erasures reach the files.
+pub(crate) struct Upkeep {
+    pub(crate) service: Weak<Media>,
+    /// Empty if the media store is off.
+    pub(crate) files: Weak<Files>,
+}
 
 /// A scrub in progress.
 #[derive(Default)]
@@ -29,8 +35,12 @@ struct Scrub {
 }
 
 impl MediaFiles for Upkeep {
+    fn has_store(&self) -> bool {
+        self.files.strong_count() > 0
+    }
+
     fn erase(&self, erasure: Erasure) -> BoxFuture<'static, bool> {
-        let service = self.0.upgrade().map(|files| files.service.clone());
+        let service = self.service.upgrade();
         let erasing = async move {
             let Some(service) = service else { return false };
             service.erase_files(erasure).await.unwrap_or_else(|fault| {
@@ -42,7 +52,7 @@ impl MediaFiles for Upkeep {
     }
 
     fn release(&self, erasure: Erasure, attached: Vec<MediaId>) -> BoxFuture<'static, bool> {
-        let service = self.0.upgrade().map(|files| files.service.clone());
+        let service = self.service.upgrade();
         let releasing = async move {
             let Some(service) = service else { return false };
             let released = service.erase_forwarded_files(erasure, &attached).await;
@@ -59,16 +69,11 @@ impl MediaFiles for Upkeep {
             let scrubbed = files.upgrade()?.scrub_next(&mut scrub).await?;
             Some((scrubbed, (files, scrub)))
         };
-        stream::unfold((self.0.clone(), Scrub::default()), next).boxed()
+        stream::unfold((self.files.clone(), Scrub::default()), next).boxed()
     }
 }
 
 impl Files {
-    /// The interface through which the sequencer's scrubs and erasures reach the files.
-    pub(crate) fn upkeep(self: &Arc<Self>) -> Box<dyn MediaFiles> {
-        Box::new(Upkeep(Arc::downgrade(self)))
-    }
-
     /// The number of corrupt files that the latest scrub could not repair.
     pub(crate) fn unrepaired_files(&self) -> u32 {
         self.unrepaired.load(Ordering::Relaxed).try_into().unwrap_or(u32::MAX)

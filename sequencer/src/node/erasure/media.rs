@@ -55,7 +55,7 @@ async fn erase_uploads(files: &dyn MediaFiles, shard: &Shard, erasure: &Erasure,
         return true;
     }
     let progress = shard.core.sealing().erasure();
-    progress.set_stage("media");
+    progress.set_stage(if files.has_store() { "media" } else { "media_store_off" });
     if may_have_uploads(shard, erasure) {
         if !files.erase(*erasure).await {
             return false;

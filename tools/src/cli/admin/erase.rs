@@ -162,9 +162,11 @@ pub async fn run(args: EraseArgs, globals: &GlobalOptions, printer: &mut Printer
     if done || args.no_wait {
         return Ok(());
     }
+    let is_store_off = pending.iter().any(|erasure| erasure.waits_for == "media_store_off");
+    let cause = if is_store_off { "; the user's files cannot be deleted while media.store is off" } else { "" };
     Err(Failure::Failed(anyhow::anyhow!(
-        "the erasure did not finish within the timeout: {shards_pending} shards are pending, on {}; it continues in \
-         the background: skein user erase --status",
+        "the erasure did not finish within the timeout: {shards_pending} shards are pending, on {}{cause}; it \
+         continues in the background: skein user erase --status",
         format_nodes(&distinct_pending_nodes(&pending))
     )))
 }
