@@ -43,10 +43,19 @@ impl Files {
         if length == 0 {
             return Ok(Some(Bytes::new()));
         }
+        if offset == 0 {
+            // The backup checks what it receives, so it reports a file that cannot be repaired.
+            let is_here = self.is_in_directory(media).await;
+            let _ = if is_here { self.repair_here(media).await } else { self.repair_everywhere(media).await };
+        }
         match self.read_anywhere(FileCall { offset, length, ..FileCall::new(Action::Read, media) }).await {
             Err(fault) if fault.code == Code::NoSuchMedia && self.is_given_up(&row) => Ok(None),
             read => read.map(|reply| Some(reply.bytes)),
         }
+    }
+
+    async fn is_in_directory(&self, media: MediaId) -> bool {
+        self.on_disk(move |directory| directory.find(media)).await.is_ok_and(|file| file.is_some())
     }
 
     /// The other nodes that may have a file, the likeliest first. Those that are down come last.

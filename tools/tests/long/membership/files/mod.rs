@@ -189,6 +189,12 @@ fn a_new_disk_gets_the_files_and_scrubs_and_downloads_repair_them() {
     assert!(request(scene.http(2), &get, "").body.len() < SIZE, "a corrupt copy was served to its end");
     assert!(request(scene.http(2), &get, "").body == files[0].content);
 
+    (1..=3).for_each(|node| {
+        let file = &files[node as usize - 1];
+        write(file.path_in(&scene.cluster.data(node)), vec![0; SIZE]).unwrap();
+    });
+    assert_eq!(scene.cluster.env.save(&scene.cluster.env.path("backups"))["media_files"], 3);
+
     (1..=3).for_each(|node| write(files[2].path_in(&scene.cluster.data(node)), b"rot").unwrap());
     let scrubbed = scene.cluster.command("scrub --wait").ended_with(5).json();
     assert!(scrubbed.len() == 3 && scrubbed.iter().all(|node| node["unrepaired_media_files"] == 1), "{scrubbed:?}");
