@@ -461,6 +461,18 @@ fn files_arrive_in_a_directory_and_a_refused_one_takes_its_message_with_it() {
 }
 
 #[test]
+fn a_deletion_removes_the_file_of_its_message_at_once() {
+    let env = TestNode::new();
+    std::fs::write(env.path("1.txt"), "content").unwrap();
+    let (line, media) = (with(message(1, "ann"), "file", "1.txt"), env.data().join("media/kept"));
+    import(&env, std::slice::from_ref(&line)).done();
+    assert_eq!(snapshot(&media).len(), 1);
+    let file = snapshot(&media).into_keys().next().unwrap();
+    import(&env, &[with(line, "deleted", true)]).done();
+    wait_for_command("the file to be deleted", || !file.exists());
+}
+
+#[test]
 fn files_arrive_in_s3() {
     let (mut env, mut store) = (unstarted(), Operator::new());
     if !minio::start(&mut store, "media") {

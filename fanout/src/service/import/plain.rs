@@ -4,8 +4,8 @@
 //! referred to before it is proposed, as for a send.
 
 use bytes::Bytes;
-use logstore::RecordKind;
 use logstore::id::{ConversationId, MediaId, SeqId};
+use logstore::{BodyPlace, RecordKind};
 use prost::Message;
 use sequencer::{GroupEdited, GroupSet, MessageName, PlainContent, PlainRecord, PlainStep, Record, Refusal};
 
@@ -17,8 +17,13 @@ use crate::service::message::check_body;
 use crate::service::name::{check_profile_nickname, check_title, normalize_reaction};
 use crate::{RequestError, ThreadedExtras, extras};
 
-/// A message whose references to files await its seq_id.
-pub(super) type PendingReferences = (MessageName, Vec<MediaId>);
+/// A change to the references of files that awaits the outcome of a step.
+pub(super) enum PendingReferences {
+    /// A new message, which has no seq_id yet.
+    Added(MessageName, Vec<MediaId>),
+    /// A message with files that is about to be recalled.
+    Recalled(Box<Record>),
+}
 
 impl Imports {
     /// Checks and completes a step.
@@ -46,7 +51,7 @@ impl Imports {
                 if !media.is_empty() {
                     let name = MessageName { conversation: record.conversation, sender: record.sender, id: record.id };
                     let (referred, fault) = self.media.record_message_references(name, media).await;
-                    return fault.map_or(Ok(Some((name, referred))), Err);
+                    return fault.map_or(Ok(Some(PendingReferences::Added(name, referred))), Err);
                 }
             }
             PlainContent::Reaction { text, .. } => *text = normalize_reaction(text, limits)?,
@@ -58,10 +63,13 @@ impl Imports {
             PlainContent::GroupEdit(GroupEdited::Set(GroupSet { name: Some(title), .. })) => {
                 check_title(title, limits)?
             }
-            PlainContent::Join { .. }
-            | PlainContent::Leave
-            | PlainContent::Recall { .. }
-            | PlainContent::GroupEdit(_) => {}
+            PlainContent::Recall { seq, .. } => {
+                // A message that cannot be read can still be recalled. The media sweep then releases its files.
+                let found = self.current_record(record.conversation, *seq).await;
+                let found = found.filter(|found| !extras::media_of(found.head.kind, &found.body).is_empty());
+                return Ok(found.map(|found| PendingReferences::Recalled(Box::new(found))));
+            }
+            PlainContent::Join { .. } | PlainContent::Leave | PlainContent::GroupEdit(_) => {}
         }
         Ok(None)
     }
@@ -101,10 +109,27 @@ impl Imports {
         Ok(())
     }
 
-    /// Confirms a message's references, if it was stored. The media sweep settles those that this misses.
-    pub(super) async fn settle(&self, (message, media): PendingReferences) {
-        if let Ok(Some(seq)) = self.core.shard_of(message.conversation).place_of(message).await {
-            self.media.clone().record_send_outcomes(vec![(message, seq, media)]).await;
+    /// Confirms a message's references if it was stored, or releases them if it was recalled. The media sweep settles
+    /// those that this misses.
+    pub(super) async fn settle(&self, pending: PendingReferences) {
+        match pending {
+            PendingReferences::Added(message, media) => {
+                if let Ok(Some(seq)) = self.core.shard_of(message.conversation).place_of(message).await {
+                    self.media.clone().record_send_outcomes(vec![(message, seq, media)]).await;
+                }
+            }
+            PendingReferences::Recalled(record) => {
+                let now = self.current_record(record.head.conversation, record.head.seq).await;
+                if now.is_some_and(|now| now.head.body == BodyPlace::Removed) {
+                    self.media.release(&record).await;
+                }
+            }
         }
+    }
+
+    async fn current_record(&self, conversation: ConversationId, seq: SeqId) -> Option<Record> {
+        let shard = self.core.shard_of(conversation);
+        shard.read_barrier().await.ok()?;
+        record_at(&shard, conversation, seq).await.ok()?
     }
 }
