@@ -195,8 +195,10 @@ impl Shard {
             let newest = state.erasures().list().iter().map(|erasure| erasure.upto).max();
             (newest.filter(|_| state.level() >= Level::SECOND), records.sealed().clone())
         });
-        if let Some(newest) = newest {
-            self.core.sealing().erasure().hold_segments(set.segments(), newest);
+        let progress = self.core.sealing().erasure();
+        match newest {
+            Some(newest) => progress.hold_segments(set.segments(), newest),
+            None => progress.release_segments(LogIndex(u64::MAX)),
         }
     }
 

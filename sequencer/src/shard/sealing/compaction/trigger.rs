@@ -62,9 +62,8 @@ pub(crate) async fn run(shard: Arc<Shard>, when: CompactionPolicy) {
         // An operator's request is known only to the replica that received it, which forwards its proposals.
         if (shard.leads() || shard.core.sealing().is_compacting()) && !shard.is_retired() {
             let commands = next_compaction_commands(&shard, &mut rewrites, &when).await;
-            if !commands.is_empty() {
-                shard.hold_segments_for_search();
-            }
+            // This comes second, so that it sees every erasure that the commands carry out.
+            shard.hold_segments_for_search();
             for command in commands {
                 propose_compaction(&shard, command).await;
             }
