@@ -20,7 +20,7 @@ pub trait MediaFiles: Send + Sync {
     /// more. Returns whether none of them is left. It is called until it succeeds.
     fn release(&self, erasure: Erasure, attached: Vec<MediaId>) -> BoxFuture<'static, bool>;
 
-    /// Verifies this node's files, one for each item, and repairs the corrupt ones.
+    /// Verifies this node's files, one for each item, and repairs the corrupt ones. Lost files count as corrupt.
     fn scrub(&self) -> BoxStream<'static, ScrubbedFile>;
 }
 

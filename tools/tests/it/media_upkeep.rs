@@ -2,7 +2,7 @@
 
 use skein_test_support::wait_for_blocking;
 
-use crate::backup_media::{contents, upload};
+use crate::backup_media::{backup, contents, path_of, upload};
 use crate::support::test_node::TestNode;
 
 fn send(node: &TestNode, user: &str, to: &str, media: &str) {
@@ -49,4 +49,21 @@ fn an_erasure_waits_for_a_store_that_is_off_only_if_the_user_has_files() {
     let node = restart(node, &[]);
     wait_for_blocking("the erasure to finish", || pending(&node).is_empty());
     assert!(contents(&node.data()).is_empty());
+}
+
+#[test]
+fn a_lost_file_fails_scrubs_and_backups_until_it_is_given_up() {
+    let node = TestNode::new();
+    node.sign_in("alice");
+    ["duck", "swan"].into_iter().for_each(|content| drop(upload(&node, "alice", content)));
+    std::fs::remove_file(path_of(&node.data(), "duck")).unwrap();
+    let data = node.data();
+    let data_dir = ["--data-dir", data.to_str().unwrap()];
+    // The backup also seals the rows.
+    backup(&node, "save", &data_dir).ended_with(5);
+    let scrubbed = node.run(&[&["cluster", "scrub", "--wait", "-o", "json"][..], &data_dir[..]].concat()).ended_with(5);
+    assert_eq!(scrubbed.json().iter().filter(|node| node["unrepaired_media_files"] == 1).count(), 1);
+
+    node.admin(&["cluster", "scrub", "--wait", "--give-up-media"]);
+    assert_eq!(node.save(&node.path("backups"))["media_files"], 1);
 }

@@ -8,6 +8,7 @@
 //! | `catch_up` | decides when to compare this node's files with those of the others |
 //! | `compare` | does so, fetches the files that this node lacks, and drops those that it no longer needs |
 //! | `upkeep` | verifies and repairs files for scrubs and downloads, and deletes those of an erased user |
+//! | `lost` | finds the files that no node has |
 //! | `avatar` | copies a picture without its location |
 //! | `scan` | visits the files in the directory, and deletes stray ones |
 //! | `to_bucket` | moves them to S3 |
@@ -19,6 +20,7 @@ mod backup;
 mod catch_up;
 mod compare;
 mod copies;
+mod lost;
 mod read;
 mod scan;
 mod to_bucket;
@@ -50,7 +52,7 @@ pub(crate) struct Files {
     store: Arc<NodeStore>,
     service: Arc<Media>,
     catch_up: Arc<CatchUp>,
-    /// The number of corrupt files that the latest scrub could not repair.
+    /// The number of corrupt or lost files that the latest scrub could not repair.
     unrepaired: AtomicU64,
     /// The progress of the latest move to the bucket since this process started.
     moved: Mutex<Option<MediaMove>>,

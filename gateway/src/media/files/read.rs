@@ -18,7 +18,7 @@ use crate::media::nodes::BUCKET;
 const GIVEN_UP_KEY: &str = "media-given-up";
 
 impl Files {
-    /// Records that backups need not have those of the present files that no node has any more.
+    /// Records that backups and scrubs need not find those of the present files that no node has any more.
     pub(crate) async fn accept_loss(&self) -> Result<(), RequestError> {
         let sequencer = self.sequencer()?;
         let now = sequencer.clock().now().0.to_string();
@@ -26,7 +26,7 @@ impl Files {
     }
 
     /// The cluster map has the losses that releases before 0.5.0 accepted.
-    fn is_given_up(&self, row: &MediaRow) -> bool {
+    pub(super) fn is_given_up(&self, row: &MediaRow) -> bool {
         let Ok(sequencer) = self.sequencer() else { return false };
         let accepted = sequencer.facts().get(GIVEN_UP_KEY).and_then(|time| time.parse().ok()).map(TimeMs);
         accepted.is_some_and(|time| row.idle_since.min(row.until) <= time)

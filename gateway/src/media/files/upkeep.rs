@@ -32,6 +32,15 @@ pub(crate) struct Upkeep {
 struct Scrub {
     scan: Scan,
     unrepaired: u64,
+    /// The number of lost files that are yet to be reported, once the directory is done.
+    lost: Option<u64>,
+}
+
+impl Scrub {
+    fn next_lost_file(&mut self) -> Option<ScrubbedFile> {
+        self.lost = Some(self.lost?.checked_sub(1)?);
+        Some(ScrubbedFile { bytes: 0, was_corrupt: true })
+    }
 }
 
 impl MediaFiles for Upkeep {
@@ -74,7 +83,7 @@ impl MediaFiles for Upkeep {
 }
 
 impl Files {
-    /// The number of corrupt files that the latest scrub could not repair.
+    /// The number of corrupt or lost files that the latest scrub could not repair.
     pub(crate) fn unrepaired_files(&self) -> u32 {
         self.unrepaired.load(Ordering::Relaxed).try_into().unwrap_or(u32::MAX)
     }
@@ -82,8 +91,9 @@ impl Files {
     /// Tells the operator about those files.
     pub(crate) fn corruption_warning(&self) -> Option<String> {
         let count = self.unrepaired_files();
-        (count > 0)
-            .then(|| format!("{count} media files are corrupt, and no node had an intact copy; the log names them"))
+        (count > 0).then(|| {
+            format!("{count} media files are corrupt or lost, and no node had an intact copy; the log names them")
+        })
     }
 
     /// Verifies this node's copy, if it has one, and replaces a corrupt one. Returns whether it was corrupt.
@@ -119,13 +129,18 @@ impl Files {
     }
 
     async fn scrub_next(&self, scrub: &mut Scrub) -> Option<ScrubbedFile> {
+        if scrub.lost.is_some() {
+            return scrub.next_lost_file();
+        }
         let (media, row) = match self.next_file(&mut scrub.scan).await {
             Ok(Some(file)) => file,
             Ok(None) => {
-                self.unrepaired.store(scrub.unrepaired, Ordering::Relaxed);
+                let lost = self.count_lost_files().await;
+                scrub.lost = Some(lost);
+                self.unrepaired.store(scrub.unrepaired + lost, Ordering::Relaxed);
                 // A file that has vanished from the disk shows only in a comparison.
                 self.catch_up.request();
-                return None;
+                return scrub.next_lost_file();
             }
             Err(fault) => {
                 tracing::warn!(%fault, "cannot finish the scrub of the media files");

@@ -20,6 +20,9 @@ pub struct Args {
     /// Wait until every node has checked its files and has tried to repair them
     #[arg(long)]
     wait: bool,
+    /// Accept the loss of the media files that no node has, so that scrubs and backups no longer report them
+    #[arg(long)]
+    give_up_media: bool,
     #[command(flatten)]
     admin: AdminArgs,
 }
@@ -55,7 +58,7 @@ impl Row for ScrubRow {
 
 /// Starts the scrub, and prints each node's progress or result.
 pub async fn run(args: Args, globals: &GlobalOptions, printer: &mut Printer) -> Result<(), Failure> {
-    let not_started = connect(&args.admin, globals).await?.0.start_scrub().await?;
+    let not_started = connect(&args.admin, globals).await?.0.start_scrub(args.give_up_media).await?;
     loop {
         // Open a new connection, because the node may restart before the scrub ends.
         let (reports, _) = connect(&args.admin, globals).await?.0.look_at_cluster().await?;
@@ -91,7 +94,8 @@ fn verdict(rows: &[ScrubRow], has_waited: bool) -> Result<(), Failure> {
     if let Some(row) = rows.iter().find(|row| has_waited && row.unrepaired_media_files > 0) {
         let node = row.node;
         return Err(Failure::Mismatch(format!(
-            "some media files have no intact copy; the log of node {node} names them"
+            "some media files have no intact copy; the log of node {node} names them; --give-up-media accepts the loss \
+             of those that no node has"
         )));
     }
     match rows.iter().find(|row| row.failure.is_some()) {

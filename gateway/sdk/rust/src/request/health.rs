@@ -16,7 +16,7 @@ pub struct NodeHealth {
     pub corrupt_segments: u32,
     /// The number of quarantined (corrupt) segments for which a repair attempt has failed.
     pub unrepaired_segments: u32,
-    /// The number of corrupt media files of which the last scrub has found no intact copy.
+    /// The number of corrupt or lost media files of which the last scrub has found no intact copy.
     pub unrepaired_media_files: u32,
     /// Whether a scrub (a check of all stored files) is running or has been requested.
     pub is_scrubbing: bool,
@@ -45,9 +45,11 @@ impl From<proto::NodeHealth> for NodeHealth {
 
 impl Connection {
     /// Starts a scrub (a check of all stored files) on every node. Returns the nodes on which it could not be started,
-    /// each with the reason. [`Connection::look_at_cluster`] reports the progress.
-    pub async fn start_scrub(&self) -> Result<Vec<(NodeId, String)>, Error> {
-        let started: proto::StartedScrub = self.call(Operation::StartScrub, &proto::StartScrub {}).await?;
+    /// each with the reason. [`Connection::look_at_cluster`] reports the progress. `give_up_media` first accepts the
+    /// loss of the media files that no node has.
+    pub async fn start_scrub(&self, give_up_media: bool) -> Result<Vec<(NodeId, String)>, Error> {
+        let request = proto::StartScrub { give_up_media };
+        let started: proto::StartedScrub = self.call(Operation::StartScrub, &request).await?;
         let failed = started.nodes.into_iter().filter(|start| !start.failure.is_empty());
         Ok(failed.map(|start| (NodeId(start.node), start.failure)).collect())
     }

@@ -11,7 +11,10 @@ use crate::wire::body::{encode, parse};
 use crate::wire::proto;
 
 pub(crate) async fn start(core: &LocalCore, _: Caller, body: Bytes) -> Answer {
-    let proto::StartScrub {} = parse(body)?;
+    let proto::StartScrub { give_up_media } = parse(body)?;
+    if let Some(files) = core.files.as_ref().filter(|_| give_up_media) {
+        files.accept_loss().await?;
+    }
     let sequencer = core.sequencer();
     let mut nodes: Vec<NodeId> = sequencer.nodes().into_iter().map(|one| one.node).collect();
     if nodes.is_empty() {
