@@ -57,7 +57,7 @@ impl Media {
     async fn erase_forwarded_file(&self, media: MediaId, erasure: Erasure) -> Result<(), RequestError> {
         let shard = self.core.sequencer.owner_of_media(media);
         let (row, now) = shard.read_linearizable(|state| (state.media(media).cloned(), state.confirmed_time())).await?;
-        let Some(row) = row.filter(|row| row.owner != erasure.user) else { return Ok(()) };
+        let Some(row) = row.filter(|row| ![erasure.user, UserId(0)].contains(&row.owner)) else { return Ok(()) };
         if row.is_there() {
             let is_spared = row.is_idle()
                 || self.has_spared_message(media, &row, now, erasure).await?
@@ -92,8 +92,11 @@ impl Media {
     async fn erase_file(&self, media: MediaId, erasure: Erasure) -> Result<bool, RequestError> {
         let shard = self.core.sequencer.owner_of_media(media);
         let (row, now) = shard.look(|state| (state.media(media).cloned(), state.confirmed_time())).await?;
-        // A deleted file's row no longer names its owner, although a node that was down may still have a copy.
-        let Some(row) = row.filter(|row| [erasure.user, UserId(0)].contains(&row.owner)) else { return Ok(false) };
+        // A deleted file's row no longer names its owner, although a node that was down may still have a copy. A store
+        // that is off keeps an erasure waiting only for the user's own files.
+        let is_covered =
+            |row: &MediaRow| row.owner == erasure.user || (row.owner == UserId(0) && self.policy().is_ok());
+        let Some(row) = row.filter(is_covered) else { return Ok(false) };
         if row.is_there() && self.is_uploaded_after(&row, erasure.asked)? {
             return Ok(false);
         }
