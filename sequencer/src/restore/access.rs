@@ -23,7 +23,10 @@ use super::new_history::{CHANGED_ROWS_MAX, open_segments, visit_table};
 use crate::shard::ReplayedShard;
 use crate::state::{Key, ServiceKey};
 use crate::store::Row;
-use crate::{Command, Result};
+use crate::{Command, Follow, Result};
+
+/// The start of the name of a bot's webhook, in the cluster metadata and among a shard's log followers.
+pub const BOT_WEBHOOK_PREFIX: &str = "bot/";
 
 /// Marks a history id that has a token epoch.
 const MARKER: u128 = 0x5e_55ed << u32::BITS;
@@ -33,9 +36,9 @@ const KEEPS_KEYS: u32 = 1;
 /// The credentials that still work after a restore. Passwords always do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptAccess {
-    /// No session, token or key.
+    /// No session, token, key, invite link or bot's webhook.
     Nothing,
-    /// Service keys and the keys of bots.
+    /// Service keys, invite links, and the keys and webhooks of bots.
     Keys,
     /// Also sessions and tokens, with their push registrations.
     Everything,
@@ -89,7 +92,7 @@ pub(super) fn end(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, kept: 
         return Ok(());
     }
     let mut changed = 0;
-    for table in [Key::User(UserId(0)), Key::PushTokens(ConversationId(0))] {
+    for table in [Key::User(UserId(0)), Key::PushTokens(ConversationId(0)), Key::Conversation(ConversationId(0))] {
         visit_table(segments.clone(), &table, |found| {
             changed += usize::from(end_in_row(replica, found, kept));
             if changed >= CHANGED_ROWS_MAX {
@@ -101,6 +104,7 @@ pub(super) fn end(replica: &mut ReplayedShard, segments: Arc<SegmentSet>, kept: 
     }
     if kept == KeptAccess::Nothing {
         revoke_service_keys(replica)?;
+        remove_bot_webhooks(replica)?;
     }
     // Rows that were changed directly reach a segment only with a later entry.
     replica.execute(&Command::Probe)
@@ -119,6 +123,10 @@ fn end_in_row(replica: &mut ReplayedShard, found: (Key, Row), kept: KeptAccess) 
         (Key::PushTokens(place), Row::PushTokens(row)) if !row.0.is_empty() => {
             replica.change_state(|state| state.clear_push_tokens(place));
         }
+        (Key::Conversation(group), Row::Conversation(row)) if kept == KeptAccess::Nothing => {
+            let Some(ended) = row.without_links() else { return false };
+            replica.change_state(|state| state.overwrite_conversation(group, ended));
+        }
         _ => return false,
     }
     true
@@ -127,6 +135,17 @@ fn end_in_row(replica: &mut ReplayedShard, found: (Key, Row), kept: KeptAccess) 
 fn revoke_service_keys(replica: &mut ReplayedShard) -> Result<()> {
     let keys: Vec<ServiceKey> = replica.read_state(|state| state.facts().service_keys().collect());
     keys.iter().try_for_each(|key| replica.execute(&Command::Tell { name: key.to_metadata_item().0, value: None }))
+}
+
+fn remove_bot_webhooks(replica: &mut ReplayedShard) -> Result<()> {
+    let commands: Vec<Command> = replica.read_state(|state| {
+        let of_bot = |name: &str| name.starts_with(BOT_WEBHOOK_PREFIX).then(|| name.to_owned());
+        let hooks = state.facts().iter().filter_map(|(name, _)| of_bot(name));
+        let positions = state.followers().filter_map(|(name, _)| of_bot(name));
+        let hooks = hooks.map(|name| Command::Tell { name, value: None });
+        hooks.chain(positions.map(|name| Command::Follow(Follow::From { name, after: None }))).collect()
+    });
+    commands.iter().try_for_each(|command| replica.execute(command))
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ pub struct KeptAccessArgs {
     /// Keep all sessions, tokens and keys, as for a planned move; those that were ended since the backup work again
     #[arg(long)]
     keep_sessions: bool,
-    /// Keep only the service keys and the keys of bots; those that were revoked since the backup work again
+    /// Keep only the service keys, invite links, and the keys and webhooks of bots; those that were revoked since the backup work again
     #[arg(long, conflicts_with = "keep_sessions")]
     keep_keys: bool,
 }
@@ -37,7 +37,9 @@ pub fn option_for(kept: KeptAccess) -> &'static str {
 /// Tells the operator which access has ended.
 pub fn report(kept: KeptAccess) {
     match kept {
-        KeptAccess::Nothing => eprintln!("skein: users must sign in again, and backends and bots need new keys"),
+        KeptAccess::Nothing => eprintln!(
+            "skein: users must sign in again, and backends and bots need new keys; invite links and bots' webhooks have ended"
+        ),
         KeptAccess::Keys => eprintln!("skein: users must sign in again"),
         KeptAccess::Everything => {}
     }

@@ -84,3 +84,26 @@ fn a_planned_move_keeps_the_tokens_since_the_last_restore_and_no_earlier_ones() 
     let outcomes = [before, since].map(|token| outcome(call(&moved, &token, "account.sessions", json!({}))));
     assert_eq!(outcomes, ["unauthenticated", "ok"]);
 }
+
+#[test]
+fn invite_links_and_the_webhooks_of_bots_end_with_the_keys() {
+    let node = TestNode::new();
+    let alice = |node: &TestNode, operation: &str, body: Value| call(node, &json!(node.mint("alice")), operation, body);
+    node.sign_in("alice");
+    let bot = node.run(&["bot", "create", "helper", "-o", "json"]).done().json()[0]["user"].take();
+    let hook = json!({"bot": bot, "url": "https://bots.example/hook"});
+    assert_eq!(outcome(alice(&node, "bot.webhook", hook)), "ok");
+    let group = alice(&node, "group.create", json!({"name": "club"}))["conversation"].take();
+    let link = alice(&node, "group.link", json!({"conversation": group, "uses": 5}))["link"].take();
+    node.save(&node.path("backups"));
+
+    for (command, expected) in [("backup restore", "no_such_link"), ("backup restore --keep-keys", "ok")] {
+        let copy = restore(&node, command);
+        let joined = call(&copy, &json!(copy.mint("bob")), "group.join", json!({"conversation": group, "link": link}));
+        assert_eq!(outcome(joined), expected, "{command}");
+        let (out, data) = (copy.path("all.jsonl"), copy.data());
+        let export =
+            ["export", "--format", "jsonl", "--out", out.to_str().unwrap(), "--data-dir", data.to_str().unwrap()];
+        assert_eq!(copy.run(&export).done().stderr_text().contains("bots' webhooks"), expected == "ok", "{command}");
+    }
+}

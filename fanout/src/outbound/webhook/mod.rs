@@ -58,7 +58,7 @@ use sender::HookSender;
 pub(crate) const PREFIX: &str = "webhook/";
 /// The name prefix of bots' webhooks, which cannot occur in the name of any other webhook. Retention deletes old
 /// records without waiting for bots' webhooks to deliver them.
-const BOT_PREFIX: &str = "bot/";
+const BOT_PREFIX: &str = sequencer::restore::access::BOT_WEBHOOK_PREFIX;
 /// Maximum number of webhooks created by administrators. Each webhook runs one task per replica and reads every stored
 /// record.
 const HOOKS_MAX: usize = FIXED_LIMITS.webhooks;

@@ -1,10 +1,10 @@
-//! Changes to accounts without a log entry. Only a restore makes them, before any node runs the shard.
+//! Changes to credentials without a log entry. Only a restore makes them, before any node runs the shard.
 
 use std::sync::Arc;
 
 use logstore::id::{ConversationId, UserId};
 
-use crate::row::{Bots, PushTokensRow, UserRow};
+use crate::row::{Bots, ConversationRow, GroupSettings, PushTokensRow, UserRow};
 use crate::state::ShardState;
 
 impl ShardState {
@@ -16,6 +16,20 @@ impl ShardState {
     /// Empties a list of push tokens.
     pub fn clear_push_tokens(&mut self, place: ConversationId) {
         self.tables.tokens.insert(place, PushTokensRow::default());
+    }
+
+    /// Overwrites a conversation's row.
+    pub fn overwrite_conversation(&mut self, id: ConversationId, row: ConversationRow) {
+        self.tables.conversations.insert(id, row);
+    }
+}
+
+impl ConversationRow {
+    /// This group without its invite links, if it has any.
+    pub fn without_links(mut self) -> Option<ConversationRow> {
+        let settings = self.settings.take().filter(|settings| !settings.links.is_empty())?;
+        self.set_settings(GroupSettings { links: Vec::new(), ..Arc::unwrap_or_clone(settings) });
+        Some(self)
     }
 }
 
