@@ -20,8 +20,7 @@ enum Visibility {
 }
 
 impl Relations {
-    /// Returns the (user, viewer) pairs in which the viewer may see the user's presence. Each viewer must have passed
-    /// [`Conversations::strangers`](super::Conversations::strangers), which refuses those without a conversation.
+    /// Returns the (user, viewer) pairs in which the viewer may see the user's presence.
     pub async fn seen(&self, pairs: Vec<(UserId, UserId)>) -> Result<Vec<(UserId, UserId)>, RequestError> {
         let home = |(user, _): &Pair| ConversationId::system(*user);
         let answers = self.core.map_linearizably(&pairs, home, visibility).await?;
@@ -39,10 +38,10 @@ impl Relations {
         Ok(answered().filter(is_seen).map(|(pair, _)| pair).collect())
     }
 
-    /// Returns the pairs whose 1:1 conversation says that the viewer is a stranger to the user.
+    /// Returns the pairs that have no 1:1 conversation, or one which says that the viewer is a stranger to the user.
     async fn with_strangers(&self, pairs: Vec<Pair>) -> Result<Vec<Pair>, RequestError> {
         let if_stranger = |state: &StateView<'_>, pair: &Pair| {
-            state.direct_state(direct_of(pair))?.is_with_stranger(pair.0 < pair.1).then_some(*pair)
+            state.direct_state(direct_of(pair)).is_none_or(|row| row.is_with_stranger(pair.0 < pair.1)).then_some(*pair)
         };
         Ok(self.core.map_on_shards(&pairs, direct_of, if_stranger).await?.into_iter().flatten().collect())
     }

@@ -377,6 +377,7 @@ async fn users_always_see_their_own_presence() {
     let world = World::new().await;
     let [ann, ben] = world.users(["ann", "ben"]).await;
     let relations = &world.services.relations;
+    world.say(ann, ConversationId::direct(ann, ben), "hello").await;
     for policy in [WhoMayWrite::Friends, WhoMayWrite::Nobody] {
         relations.set_policy(ann, policy).await.unwrap();
         assert_eq!(world.see(ann, &[ann, ben]).await, [ann]);

@@ -15,6 +15,16 @@ async fn befriend(world: &World, one: UserId, other: UserId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_friend_without_a_conversation_sees_no_presence() {
+    let world = world_at_newest_level().await;
+    let [ann, ben] = world.users(["ann", "ben"]).await;
+    befriend(&world, ann, ben).await;
+    assert_eq!(world.see(ann, &[ben]).await, [ben]);
+    world.services.relations.befriend(ann, ben, FriendStep::End).await.unwrap();
+    assert_eq!(world.see(ann, &[ben]).await, []);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn presence_takes_the_users_own_message_or_friendship() {
     let world = world_at_newest_level().await;
     let [ann, ben, cam] = world.users(["ann", "ben", "cam"]).await;

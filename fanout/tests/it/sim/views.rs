@@ -146,7 +146,10 @@ impl Scenario {
 
     async fn check_presence(&self, user: UserId) {
         let admitted = self.world.see(user, &self.users).await;
-        let is_stranger = |other: UserId| self.talks.iter().any(|talk| talk.rules.is_stranger_to(user, other));
+        let is_stranger = |other: UserId| {
+            let direct = self.talks.iter().find(|talk| talk.id == ConversationId::direct(user, other));
+            other != user && direct.is_none_or(|talk| talk.rules.is_stranger_to(user, other))
+        };
         let sees = |other: &UserId| !self.blocks.contains(&(user, *other)) && !is_stranger(*other);
         let expected = self.users.iter().copied().filter(sees);
         assert_eq!(admitted, expected.collect::<Vec<_>>(), "who sees whether {user} is there");
