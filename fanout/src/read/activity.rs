@@ -22,7 +22,8 @@ pub(crate) fn is_receipt_pushed(
 }
 
 /// Whether the other members may see the cursors of `user`, who has read up to `read`. Anyone can put a user into a
-/// group, and devices report deliveries by themselves. So a group learns of them only once the user has read in it.
+/// group, and devices report deliveries by themselves. So a group learns of them only once the user has read in it
+/// since they last joined.
 pub(crate) fn is_receipt_visible(
     state: &StateView<'_>,
     conversation: ConversationId,
@@ -30,7 +31,10 @@ pub(crate) fn is_receipt_visible(
     read: SeqId,
 ) -> bool {
     match conversation.name() {
-        Some(ConversationName::Group(_)) => read > SeqId(0),
+        Some(ConversationName::Group(_)) => state
+            .member(conversation, user)
+            .and_then(|member| member.intervals.last())
+            .is_some_and(|last| read >= last.join),
         _ => is_activity_visible(state, conversation, user),
     }
 }

@@ -6,7 +6,7 @@ use sequencer::FriendStep;
 use skein_test_support::wait_for;
 
 use super::world_at_newest_level;
-use crate::world::World;
+use crate::world::{World, id_now};
 
 async fn befriend(world: &World, one: UserId, other: UserId) {
     for (user, peer) in [(one, other), (other, one)] {
@@ -92,6 +92,13 @@ async fn a_group_learns_of_deliveries_only_once_the_member_has_read_in_it() {
     receipts.flush().await;
     wait_for("the receipt", async || has_receipt(&world, bens, group)).await;
     assert_eq!(delivered_and_read(&world, ben, group, second).await, (1, 0));
+
+    world.services.groups.leave(ann, group, id_now()).await.unwrap();
+    world.services.groups.add(ben, group, vec![ann], id_now()).await.unwrap();
+    let third = world.say(ben, group, "three").await;
+    assert_eq!(receipts.delivered(ann, &[(group, third)]).await, []);
+    receipts.flush().await;
+    assert_eq!(delivered_and_read(&world, ben, group, third).await, (0, 0));
 }
 
 fn has_receipt(world: &World, connection: ConnectionId, conversation: ConversationId) -> bool {
