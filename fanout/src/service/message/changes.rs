@@ -88,7 +88,8 @@ impl Messages {
         self.sender.check_rate(conversation).await?;
         let mut checked = self.core.check_not_plaintext(&as_sent).await;
         if checked.is_ok() {
-            checked = self.sender.check_edit(user, seq, &as_sent).await;
+            let body = self.core.reply_to_store(as_sent.kind, &as_sent.body).unwrap_or_else(|| as_sent.body.clone());
+            checked = self.sender.check_edit(user, seq, &Outgoing { body, ..as_sent }).await;
         }
         let Outgoing { kind, body: content, .. } = as_sent;
         self.store_edit(
