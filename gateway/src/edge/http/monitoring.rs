@@ -17,8 +17,9 @@ use super::media::json_error_response;
 use super::server::TlsRequestMarker;
 use super::{HttpState, metrics};
 
-/// The headers by which proxies name their client. They count from any peer, because they only take access away.
-const PROXY_HEADERS: [&str; 3] = ["forwarded", "x-forwarded-for", "x-real-ip"];
+/// The headers that proxies add. They count from any peer, because they only take access away.
+const PROXY_HEADERS: [&str; 6] =
+    ["forwarded", "via", "x-forwarded-for", "x-forwarded-host", "x-forwarded-proto", "x-real-ip"];
 
 /// The query parameters of `/status`.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
