@@ -98,7 +98,7 @@ fn users_can_register_send_and_read_a_conversation() {
 }
 
 #[test]
-fn logout_ends_the_session_and_removes_the_profile_even_without_a_server() {
+fn logout_ends_the_session_and_keeps_the_profile_while_it_cannot() {
     let mut env = TestNode::new();
     for profile in ["phone", "desk", "old"] {
         let login = ["login", "alice", "--password-stdin", "--profile", profile];
@@ -117,7 +117,8 @@ fn logout_ends_the_session_and_removes_the_profile_even_without_a_server() {
     let over = env.run(&["logout", "--profile", "old"]).done().stderr_text();
     assert!(over.contains("could not be ended"), "{over}");
     env.kill();
-    let unreachable = env.run(&["logout", "--profile", "desk"]).done().stderr_text();
+    assert_refused(env.run(&["logout", "--profile", "desk"]), 4, "--forget");
+    let unreachable = env.run(&["logout", "--profile", "desk", "--forget"]).done().stderr_text();
     assert!(unreachable.contains("could not be ended"), "{unreachable}");
     for profile in ["phone", "desk", "old"] {
         assert_refused(env.run(&["logout", "--profile", profile]), 1, "there is no profile");

@@ -104,15 +104,20 @@ pub async fn login(args: Login, globals: &GlobalOptions, printer: &mut Printer) 
     place.save_signed_in_profile(&tokens, printer)
 }
 
-/// Ends a profile's session and deletes the profile. The profile is deleted even if the server is unreachable or
-/// refuses.
-pub async fn logout(globals: &GlobalOptions) -> Result<(), Failure> {
+/// Ends a profile's session and deletes the profile. While the server is unreachable, the profile stays, unless
+/// `forget` is set: without it, the session could not be ended later.
+pub async fn logout(forget: bool, globals: &GlobalOptions) -> Result<(), Failure> {
     let profiles = Profiles::of_this_user()?;
     let name = match explicit_profile_name(globals) {
         Some(name) => name,
         None => profiles.current()?.ok_or_else(|| anyhow!("nobody is signed in"))?,
     };
     let ended = end_session(globals, &name).await;
+    if !forget && let Err(Failure::Unreachable(why)) = ended {
+        return Err(Failure::Unreachable(
+            why.context(format!("profile {name} stays signed in; repeat this later, or add --forget")),
+        ));
+    }
     if !profiles.remove(&name)? {
         return Err(anyhow!("there is no profile {name:?}").into());
     }

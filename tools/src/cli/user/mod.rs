@@ -56,7 +56,11 @@ pub enum Command {
     Login(account::Login),
     /// End a profile's session and delete the profile
     #[command(after_help = "Examples:\n  skein logout\n  skein logout --profile work")]
-    Logout,
+    Logout {
+        /// Delete the profile even if the server cannot be reached; its session then stays valid
+        #[arg(long)]
+        forget: bool,
+    },
     /// Show who is signed in
     #[command(after_help = "Examples:\n  skein whoami\n  skein whoami --profile bob -o json")]
     Whoami,
@@ -143,7 +147,7 @@ pub fn run(command: Command, globals: &GlobalOptions) -> Outcome {
         match command {
             Command::Register(args) => account::register(args, globals, &mut printer).await,
             Command::Login(args) => account::login(args, globals, &mut printer).await,
-            Command::Logout => account::logout(globals).await,
+            Command::Logout { forget } => account::logout(forget, globals).await,
             Command::Whoami => account::whoami(globals, &mut printer).await,
             Command::Session { command } => session::run(command, globals, &mut printer).await,
             Command::Profiles { default } => account::list_profiles(default, &mut printer),
