@@ -90,11 +90,11 @@ fn invite_links_and_the_webhooks_of_bots_end_with_the_keys() {
     let node = TestNode::new();
     let alice = |node: &TestNode, operation: &str, body: Value| call(node, &json!(node.mint("alice")), operation, body);
     node.sign_in("alice");
-    let bot = node.run(&["bot", "create", "helper", "-o", "json"]).done().json()[0]["user"].take();
-    let hook = json!({"bot": bot, "url": "https://bots.example/hook"});
-    assert_eq!(outcome(alice(&node, "bot.webhook", hook)), "ok");
+    node.run(&["bot", "create", "helper"]).done();
+    node.run(&["bot", "webhook", "helper", "log"]).done();
     let group = alice(&node, "group.create", json!({"name": "club"}))["conversation"].take();
-    let link = alice(&node, "group.link", json!({"conversation": group, "uses": 5}))["link"].take();
+    let link =
+        alice(&node, "group.link", json!({"conversation": group, "uses": 5, "until_ms": 1_u64 << 42}))["link"].take();
     node.save(&node.path("backups"));
 
     for (command, expected) in [("backup restore", "no_such_link"), ("backup restore --keep-keys", "ok")] {
