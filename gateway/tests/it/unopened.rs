@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use fanout::Code;
 use gateway::wire::operation::{Operation, Who};
-use gateway::wire::{proto, schema};
+use gateway::wire::schema;
 use logstore::id::{ConversationId, UserId};
 use prost_reflect::{DynamicMessage, Value};
 
