@@ -219,7 +219,7 @@ async fn a_bot_reads_and_writes_a_room_only_as_a_member() {
         assert_eq!(texts(&history.records).pop(), is_member.then(|| "beep".into()));
         let thread = proto::History { thread: seq_id, ..all };
         let refused = connection.call::<proto::HistoryReply>(Operation::History, &thread).await.unwrap_err();
-        assert_eq!(code_of(&refused), Code::NotMember);
+        assert_eq!(code_of(&refused), if is_member { Code::NotMember } else { Code::NoSuchConversation });
         let versions = proto::ListVersions { conversation: room, seq_id, from_seq: 0 };
         let refused = connection.call::<proto::HistoryReply>(Operation::ListVersions, &versions).await.unwrap_err();
         assert_eq!(code_of(&refused), Code::NotMember);
