@@ -113,8 +113,10 @@ impl Scenario {
                 let others = || seen.iter().filter(|(other, shown)| **other != user && shown.contains(&seq));
                 let is_hidden =
                     |other: &UserId| self.blocks.contains(&(*other, user)) || talk.rules.is_stranger_to(*other, user);
-                let has_read =
-                    |other: &UserId| talk.read.get(other).is_some_and(|read| *read >= seq) && !is_hidden(other);
+                let has_read = |other: &UserId| {
+                    talk.read.get(other).is_some_and(|read| *read >= seq.max(talk.rules.since[other]))
+                        && !is_hidden(other)
+                };
                 let readers: Vec<UserId> = others().map(|(other, _)| *other).filter(has_read).collect();
                 // In this test, delivered cursors never move beyond read cursors.
                 Ok((others().count() as u32, [readers.len() as u32; 2], readers))
@@ -176,8 +178,10 @@ impl Scenario {
             receipts.flush().await;
             if seq > *read {
                 *read = seq;
-                let is_hidden =
-                    |told: UserId| self.blocks.contains(&(user, told)) || talk.rules.is_stranger_to(user, told);
+                let is_before_join = seq < talk.rules.since[&user];
+                let is_hidden = |told: UserId| {
+                    is_before_join || self.blocks.contains(&(user, told)) || talk.rules.is_stranger_to(user, told)
+                };
                 let told = talk.rules.roles.keys().filter(|told| self.devices.contains_key(told) && !is_hidden(**told));
                 expected.extend(told.map(|told| (self.devices[told], talk.id, user, SeqId(seq))));
                 expected.extend(self.devices.get(&user).map(|own| (*own, talk.id, user, SeqId(seq))));
