@@ -217,7 +217,8 @@ fn a_node_that_is_down_with_the_only_copy_of_a_file_is_replaced_only_if_that_is_
     let has_file = |node: &u64| cluster.data(*node).join("media").join(gateway::media_file_path(media)).exists();
     let holder = (1..=3).find(has_file).unwrap();
     wait_for_command("another node to hear of the file", || {
-        !found_in_files(&cluster.data(holder % 3 + 1), &[r#""has_only_copies":true"#]).is_empty()
+        let journal = std::fs::read(cluster.data(holder % 3 + 1).join("journal/0000000001.journal")).unwrap();
+        String::from_utf8_lossy(&journal).contains(r#""has_only_copies":true"#)
     });
     cluster.kill(holder);
 
