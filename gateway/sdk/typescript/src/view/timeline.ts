@@ -292,7 +292,9 @@ export class Timeline {
       const request = { conversation: this.conversation, fromSeq: left[0].seqId, limit: PAGE_RECORDS };
       const { records, nextFromSeq } = await this.session.call("message.history", request);
       const named = records.filter((record) => left.some((row) => row.seqId === record.seqId));
-      this.change((slice) => named.reduce((changed, record) => this.applyUpdate(changed, record), slice));
+      this.change((slice) =>
+        named.filter((record) => !isOutdated(record, slice)).reduce((all, one) => this.applyUpdate(all, one), slice),
+      );
       left = left.slice(1).filter((row) => nextFromSeq !== 0n && row.seqId >= nextFromSeq);
     }
   }
@@ -366,10 +368,17 @@ function isWaiting(row: proto.Record): boolean {
 
 /** A message can change without a record, as by an erasure, or with one that the server no longer has. */
 function replaceRow(slice: Slice, message: proto.Record): Slice {
+  return {
+    ...slice,
+    rows: slice.rows.map((row) => (row.seqId === message.seqId ? unwrapSystemMessage(message) : row)),
+  };
+}
+
+/** Whether an edit or a recall has overtaken a message that was read from the server. */
+function isOutdated(message: proto.Record, slice: Slice): boolean {
   const countEdits = (record: proto.Record) => record.changes?.edits ?? 0;
-  const isCurrent = (row: proto.Record) => message.removed || (!row.removed && countEdits(message) >= countEdits(row));
-  const update = (row: proto.Record) => (isCurrent(row) ? unwrapSystemMessage(message) : row);
-  return { ...slice, rows: slice.rows.map((row) => (row.seqId === message.seqId ? update(row) : row)) };
+  const row = slice.rows.find(({ seqId }) => seqId === message.seqId);
+  return row !== undefined && !message.removed && (row.removed || countEdits(message) < countEdits(row));
 }
 
 function replaceSummary(slice: Slice, { seqId, thread }: proto.Record): Slice {
